@@ -36,6 +36,9 @@ func (s *Server) NodeHealth(a *Attachment) health.Node {
 	if a.EpochConflict != nil {
 		n.EpochConflict = a.EpochConflict()
 	}
+	if a.Incompatible != nil {
+		n.IncompatiblePeers = a.Incompatible()
+	}
 	if a.Sink != nil {
 		n.HasSink, n.Sinks = true, a.Sink.Health()
 	}

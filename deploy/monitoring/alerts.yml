@@ -132,6 +132,12 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has met nodes of its cluster that were recovered separately.'
           description: 'Both sides accept writes. Stop the nodes of one side. See docs/recovery.md.'
+      - alert: LianaIncompatiblePeer
+        expr: 'liana_health_problems{condition="incompatible_peer"} > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} refuses a node whose build of Liana it cannot understand.'
+          description: 'Run liana status, and start the node that it names with the same build as the others.'
       - alert: LianaHealthUnknown
         expr: 'liana_health_problems{condition="unconfirmed"} > 0'
         for: 5m

@@ -130,6 +130,20 @@ tests:
               summary: 'a has met nodes of its cluster that were recovered separately.'
               description: 'Both sides accept writes. Stop the nodes of one side. See docs/recovery.md.'
       - {eval_time: 10m, alertname: LianaEpochConflict, exp_alerts: []}
+  - name: an incompatible node is critical at once
+    interval: 5m
+    input_series:
+      - series: 'liana_health_problems{job="liana",instance="a",condition="incompatible_peer"}'
+        values: '0 1 0'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: LianaIncompatiblePeer
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, condition: incompatible_peer, severity: critical}
+            exp_annotations:
+              summary: 'a refuses a node whose build of Liana it cannot understand.'
+              description: 'Run liana status, and start the node that it names with the same build as the others.'
+      - {eval_time: 10m, alertname: LianaIncompatiblePeer, exp_alerts: []}
   - name: unread changes that near their budget are critical
     interval: 5m
     input_series:

@@ -11,6 +11,13 @@ const (
 	// Stop the nodes of one side. See docs/recovery.md.
 	EpochConflict Condition = "epoch_conflict"
 
+	// IncompatiblePeer means that a node refuses another one, because their builds of Liana cannot understand each
+	// other. Each of them counts the other as unreachable.
+	//
+	// Stop the node that the message names, and start it with the same build as the others. See docs/CHANGELOG.md
+	// for the upgrades that need a stop of all nodes.
+	IncompatiblePeer Condition = "incompatible_peer"
+
 	// PrimaryUnreachable means that a node of a standby region reaches no voter, so its writes fail. The node stays
 	// ready if its region has a copy of every shard, because it still serves the reads that accept older data.
 	//
@@ -234,7 +241,7 @@ const (
 // Conditions returns all conditions, the most severe first.
 func Conditions() []Condition {
 	return []Condition{
-		EpochConflict, PrimaryUnreachable,
+		EpochConflict, IncompatiblePeer, PrimaryUnreachable,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, NeedsRepair, EdgeMismatch, DiskSlow, ApplySlow,
 		ClockOffset, NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
@@ -247,7 +254,7 @@ func Conditions() []Condition {
 // condition, such as one reported by a node that runs a newer version.
 func (c Condition) State() State {
 	switch c {
-	case EpochConflict, PrimaryUnreachable,
+	case EpochConflict, IncompatiblePeer, PrimaryUnreachable,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, NeedsRepair, EdgeMismatch, DiskSlow, ApplySlow,

@@ -38,6 +38,8 @@ type Node struct {
 	MedianReadLatency time.Duration
 	// EpochConflict, if not empty, describes a separate recovery of the cluster whose nodes are running too.
 	EpochConflict string
+	// IncompatiblePeers describes each node that this one refuses because it cannot understand it.
+	IncompatiblePeers []string
 }
 
 // BrokenLink describes a node whose peer port cannot be dialed.
@@ -143,6 +145,9 @@ func (n Node) Problems() []Problem {
 	}
 	if n.EpochConflict != "" {
 		add(EpochConflict, nil, false, n.EpochConflict)
+	}
+	for _, refusal := range n.IncompatiblePeers {
+		add(IncompatiblePeer, nil, false, refusal+"; stop that node, and start it with the build of this one")
 	}
 	for _, l := range n.BrokenLinks {
 		add(LinkBroken, nil, false, l)

@@ -67,6 +67,7 @@ func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Cert
 		Dial:    host.Dial,
 		TLS:     certs.ClientConfig,
 		Fence:   &d.fence,
+		Members: d.memberAddrs,
 		Self:    func() string { return d.self.ID },
 		Relays:  d.relays,
 		Log:     log,
@@ -152,6 +153,16 @@ func (d *discovery) resolve(nodeID string) string {
 		return o.actual
 	}
 	return n.PeerAddr
+}
+
+// memberAddrs returns the peer addresses of the other nodes.
+func (d *discovery) memberAddrs() (addrs []string) {
+	for _, n := range d.maps.Map().Nodes {
+		if n.ID != d.self.ID && n.State != catalog.Removed {
+			addrs = append(addrs, d.resolve(n.ID))
+		}
+	}
+	return addrs
 }
 
 // relays returns the nodes that may relay connections to target. Gateways are excluded, because they come

@@ -8,11 +8,13 @@
 // Small requests share a callmux stream, because gRPC's per-call overhead would otherwise dominate their
 // cost. reads.go, writes.go and control.go each contain both sides of one class of requests.
 //
-// # Epochs
+// # Versions and epochs
 //
-// A member of a cluster starts each connection with a greeting, which the other node answers with its own.
-// [Fence] describes how they are compared. Strings have a one-byte length.
+// A member of a cluster starts each connection with an offer of protocol versions and a greeting, which the other
+// node answers with its own. Nodes that have no version in common refuse each other. [Fence] describes how the
+// greetings are compared. Strings have a one-byte length.
 //
+//	offer:     magic | oldest version [1] | newest version [1]
 //	greeting:  magic | version [1] | cluster ID | epoch as text
 //
 // # Errors

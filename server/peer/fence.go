@@ -33,6 +33,8 @@ var errNotMember = fmt.Errorf("%w: this node has not joined a cluster yet", grap
 // connect to the port, but a node dials only the members of its cluster. It polls all of them, so it does not
 // depend on their greetings.
 //
+// A Fence also keeps out the nodes whose protocol this one cannot understand. See [Fence.Incompatible].
+//
 // A Fence admits the nodes of other clusters, whose epochs mean nothing here. Each protocol rejects them
 // with its own error. A client that belongs to no cluster, such as a node that wants to join, sends no greeting.
 //
@@ -43,6 +45,8 @@ type Fence struct {
 	onSuperseded func(later epoch.Epoch)
 	conflict     epoch.Epoch
 	conflictSeen time.Time
+
+	compatibility compatibility
 }
 
 // Enter sets the cluster and the epoch of this node. onSuperseded is called each time that this node dials
@@ -77,18 +81,10 @@ func (f *Fence) greeting() (greeting, bool) {
 	return f.own, f.own.clusterID != ""
 }
 
-// greet exchanges greetings on a connection that this node has dialed. It closes conn if it fails.
-func (f *Fence) greet(ctx context.Context, conn net.Conn) error {
-	own, ok := f.greeting()
-	if !ok {
-		return nil
-	}
-
+// greet exchanges greetings on a connection that this member has dialed. It closes conn if it fails.
+func (f *Fence) greet(ctx context.Context, conn net.Conn, withOffer bool) error {
 	stop := closeOnDone(ctx, conn)
-	_, err := conn.Write(own.encode())
-	if err == nil {
-		err = f.admit(own, conn, nil)
-	}
+	err := f.exchange(conn, withOffer)
 	if !stop() {
 		return ctx.Err()
 	}
@@ -103,6 +99,29 @@ func (f *Fence) greet(ctx context.Context, conn net.Conn) error {
 		onSuperseded(e.other)
 	}
 	return err
+}
+
+// exchange sends the offer and the greeting together, so that they take one round trip, and checks the responses.
+func (f *Fence) exchange(conn net.Conn, withOffer bool) error {
+	own, _ := f.greeting()
+	message := own.encode()
+	if withOffer {
+		message = append(ownOffer().encode(), message...)
+	}
+	if _, err := conn.Write(message); err != nil {
+		return err
+	}
+
+	if withOffer {
+		other, err := readOffer(conn)
+		if err != nil {
+			return err
+		}
+		if err := other.check(); err != nil {
+			return err
+		}
+	}
+	return f.admit(own, conn, nil)
 }
 
 // answer exchanges greetings on an accepted connection. It responds to any epoch, because that is how a node
@@ -166,7 +185,7 @@ func readGreeting(r io.Reader) (g greeting, err error) {
 		return g, err
 	}
 	if string(magic) != greetingMagic {
-		return g, errors.New("the other end is not the peer port of a compatible version of Liana")
+		return g, errNotPeerPort
 	}
 
 	if g.clusterID, err = wire.ReadShortString(r); err != nil {
@@ -184,32 +203,66 @@ func readGreeting(r io.Reader) (g greeting, err error) {
 // Fence, the server accepts only the connections that have no greeting.
 func (p *Server) SetFence(f *Fence) { p.fence = f }
 
-// passFence answers the greeting of an accepted connection, if it has one. It returns the connection with
-// which the client's protocol starts.
+// passFence answers the offer and the greeting of an accepted connection, if it has them. It returns the connection
+// with which the client's protocol starts.
 func (p *Server) passFence(conn net.Conn) (*peekedConn, error) {
 	peeked, err := peek(conn)
 	if err != nil {
 		return peeked, err
 	}
-	if peeked.peeked[0] != greetingMagic[0] {
+	hasOffer := peeked.peeked[0] == offerMagic[0]
+	if !hasOffer && peeked.peeked[0] != greetingMagic[0] {
 		return peeked, nil
 	}
 
 	_ = conn.SetDeadline(time.Now().Add(firstByteTimeout))
+	if hasOffer {
+		if err := answerOffer(peeked); err != nil {
+			return nil, err
+		}
+	}
 	if err := p.fence.answer(peeked); err != nil {
 		return nil, err
 	}
 	_ = conn.SetDeadline(time.Time{})
-	return peek(conn)
+
+	if hasOffer {
+		return peek(conn)
+	}
+	return p.admitUnversioned(conn)
+}
+
+// admitUnversioned continues passFence for a member that has sent no offer.
+func (p *Server) admitUnversioned(conn net.Conn) (*peekedConn, error) {
+	if s := p.services.Load(); s != nil && s.Pool != nil {
+		s.Pool.survey(p.running)
+	}
+
+	conn, err := p.fence.compatibility.acceptUnversioned(conn)
+	if err != nil {
+		return nil, err
+	}
+	peeked, err := peek(conn)
+	if err != nil {
+		_ = conn.Close()
+	}
+	return peeked, err
 }
 
 // dialAddr connects to a peer port, and passes the fence. All connections of a pool start here.
 func (p *Pool) dialAddr(ctx context.Context, addr string) (net.Conn, error) {
+	if _, isMember := p.cfg.Fence.greeting(); isMember {
+		return p.dialMember(ctx, addr)
+	}
+	return dialer{p.cfg.Dial, p.cfg.TLS}.dial(ctx, addr)
+}
+
+func (p *Pool) dialAndGreet(ctx context.Context, addr string, withOffer bool) (net.Conn, error) {
 	conn, err := dialer{p.cfg.Dial, p.cfg.TLS}.dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	if err := p.cfg.Fence.greet(ctx, conn); err != nil {
+	if err := p.cfg.Fence.greet(ctx, conn, withOffer); err != nil {
 		return nil, err
 	}
 	return conn, nil

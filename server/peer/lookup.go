@@ -12,10 +12,11 @@ import (
 )
 
 // Lookups and their results have their own encoding, because protobuf messages would cost an allocation for each.
-// Fields without a size in bytes are varints, and the key and the properties have a length prefix:
+// A change to it needs a new protocol version; see newestProtocol. In version 1, fields without a size in bytes are
+// varints, and the key and the properties have a length prefix:
 //
 //	lookup:   kind [1] | direction [1] | limit [1] | all variants [1] | vertex type | edge type | metric
-//	          | vertex ID | neighbor | key | number of IDs, or sameIDs
+//	          | vertex ID | neighbor | key | first period | end of the periods | number of IDs, or sameIDs
 //	result:   found [1] | value | time | properties
 //	version:  applied | changed
 
@@ -23,6 +24,8 @@ const (
 	// sameIDs replaces the number of IDs of a lookup that has those of the previous one.
 	sameIDs = -1
 
+	// wellFormedLookups is the limit in the error for lookups that cannot be decoded. Other nodes recognize it.
+	wellFormedLookups = "a well-formed batch"
 	// These sizes determine the initial capacity of a message.
 	typicalLookupBytes, typicalResultBytes = 20, 8
 )
@@ -56,7 +59,16 @@ func (c *Client) lookup(
 		return nil, err
 	}
 
-	in := wire.Decoder{Rest: res.GetLookup().GetResults()}
+	if err := lookupResultsFromProto(res.GetLookup(), results, versions); err != nil {
+		return nil, c.errMalformed(err)
+	}
+	return c.token(res.GetToken())
+}
+
+func lookupResultsFromProto(
+	res *peerv1.LookupResponse, results []graph.LookupResult, versions []graph.ReadVersion,
+) error {
+	in := wire.Decoder{Rest: res.GetResults()}
 	for i := range results {
 		results[i] = graph.LookupResult{Found: in.Byte() != 0, Value: in.Varint(), Time: in.Varint()}
 		if props := in.Bytes(); len(props) > 0 {
@@ -67,10 +79,7 @@ func (c *Client) lookup(
 		versions[i] = graph.ReadVersion{Applied: graph.Position(in.Uvarint()), Changed: graph.Position(in.Uvarint())}
 	}
 
-	if err := in.Finish(); err != nil {
-		return nil, c.errMalformed(err)
-	}
-	return c.token(res.GetToken())
+	return in.Finish()
 }
 
 func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
@@ -133,7 +142,7 @@ func lookupsFromProto(req *peerv1.LookupRequest) ([]graph.Lookup, error) {
 		in.Failf("a slot is out of range")
 	}
 	if err := in.Finish(); err != nil {
-		return nil, graph.Invalidf("lookups", "a well-formed batch", "%v", err)
+		return nil, graph.Invalidf("lookups", wellFormedLookups, "%v", err)
 	}
 
 	// With sameIDs, a small request can ask for any number of rows.

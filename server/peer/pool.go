@@ -28,8 +28,10 @@ type PoolConfig struct {
 	Address func(node string) string
 	Dial    DialFunc
 	TLS     TLSConfigFunc
-	// Fence, if non-nil, rejects the nodes of other epochs.
+	// Fence, if non-nil, rejects the nodes of other epochs and those that this node cannot understand.
 	Fence *Fence
+	// Members, if non-nil, returns the addresses of the other nodes of the cluster. It requires a Fence.
+	Members func() []string
 
 	// Self returns the ID of this node. If it is nil, the pool uses only direct paths and ignores the
 	// remaining fields.
