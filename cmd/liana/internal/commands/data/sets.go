@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
@@ -39,16 +38,8 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 }
 
 func (f *setFlags) registerCount(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.count, "count-only", false, "print only the number of vertices; --count is short for it")
+	cmd.Flags().BoolVar(&f.count, "count-only", false, "print only the number of vertices")
 	cmd.MarkFlagsMutuallyExclusive("count-only", "limit")
-
-	// The help does not list --count, because other commands use that name to select a list.
-	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		if name == "count" {
-			return "count-only"
-		}
-		return pflag.NormalizedName(name)
-	})
 }
 
 const edgeListHelp = `A list is written VERTEX TYPE for outgoing edges, or VERTEX TYPE:in for incoming edges.

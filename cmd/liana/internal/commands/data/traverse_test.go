@@ -61,9 +61,9 @@ func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 		"query difference user:1 follow 7 like",
 		"query intersect user:1 follow note:7 note:8 like:in --page-token x",
 		"query union user:1 follow user:2 follow --since -1d",
-		"query union user:1 follow user:2 follow --count",
-		"query intersect user:1 follow note:7 note:8 like:in --count",
-		"query intersect user:1 follow note:7 like:in --count --limit 5",
+		"query union user:1 follow user:2 follow --count-only",
+		"query intersect user:1 follow note:7 note:8 like:in --count-only",
+		"query intersect user:1 follow note:7 like:in --count-only --limit 5",
 	} {
 		clitest.Run(strings.Fields(line)...).Expect(t, clitest.ExitUsage, "--help")
 	}
@@ -104,7 +104,7 @@ func TestCountSaysWhenItReachesItsLimit(t *testing.T) {
 		n.Run("edge add " + edge)
 	}
 
-	const lists = " user:1 follow user:1 follow:in --count --linearizable"
+	const lists = " user:1 follow user:1 follow:in --count-only --linearizable"
 	run := func(line string) clitest.Result {
 		return clitest.Run(append(strings.Fields(line), "--addr", n.Addr)...)
 	}

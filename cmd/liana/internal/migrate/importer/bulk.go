@@ -146,7 +146,7 @@ func (r *importer) beginBulk(ctx context.Context, edgeType string, opts Options)
 		OnLabelLimit: r.rejectLabels,
 	})
 	switch code := status.Code(err); {
-	case auto && (code == codes.FailedPrecondition || code == codes.PermissionDenied || code == codes.Unimplemented):
+	case auto && (code == codes.FailedPrecondition || code == codes.PermissionDenied):
 		r.logf("importing with ordinary writes instead of a bulk load: %s", status.Convert(err).Message())
 		return nil, nil
 	case err != nil:
