@@ -115,8 +115,8 @@ func TestImportCountersSkipsBadRows(t *testing.T) {
 	r.Expect(t, clitest.ExitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either",
 		"line 7: value",
 		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter",
-		"line 13: expire_at: a metric cannot expire")
-	if r.Stdout != "read 10 = created 2 + existing 0 + rejected 8\n" {
+		"1 row: imported without its expiry")
+	if r.Stdout != "read 10 = created 3 + existing 0 + rejected 7\n" {
 		t.Errorf("got %q", r.Stdout)
 	}
 	clitest.Run("import", "counters",

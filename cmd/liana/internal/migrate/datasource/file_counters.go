@@ -177,6 +177,9 @@ func (r *counterRows) Next(context.Context) (out Row, err error) {
 		if err == nil {
 			err = r.parsePeriod(&out)
 		}
+		if err == nil {
+			settleMetricExpiry(&out)
+		}
 		if errors.Is(err, errDerived) {
 			r.derived++
 			continue
@@ -217,7 +220,7 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 	}
 
 	if expiry := []byte(r.field("expire_at")); !isMissingTime(expiry) {
-		if ref.Vertex != nil {
+		if ref.Vertex != nil && !r.source.columns.isExport {
 			return nil, rejectf("expire_at: a metric cannot expire; leave the field empty, or use a free-form key")
 		}
 		if out.ExpireAt, err = r.times.parse(expiry); err != nil {
@@ -229,6 +232,22 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 		}
 	}
 	return out, nil
+}
+
+// settleMetricExpiry removes the expiry of a metric, which the export of an older store may have. It skips the row if
+// that time has passed.
+func settleMetricExpiry(row *Row) {
+	c := row.Counter
+	if c.Ref.Vertex == nil || c.ExpireAt == 0 {
+		return
+	}
+
+	row.Warning = "imported without its expiry, because a metric cannot expire"
+	if c.ExpireAt <= time.Now().UnixMicro() {
+		row.Vanished = true
+		row.Warning = "skipped, because the metric has expired"
+	}
+	c.ExpireAt = 0
 }
 
 // parsePeriod makes the counter of a row a period of its metric, if the record has one.
