@@ -73,7 +73,7 @@ def main():
         omitted = copy_edges(exported, copies, old, new)
 
     if new_file.stat().st_size > 0:
-        print(liana("import", "edges", new_file, "--duplicates", "first"), end="")
+        print(liana("import", "edges", new_file, "--duplicates", "first", "--yes"), end="")
     liana("vertex", "delete", name(old), "--wait", "--yes")
     print(f"merged {name(old)} into {name(new)}; omitted edges: {omitted}; all old edges: {old_file}")
 

@@ -316,7 +316,7 @@ func undoDelete(k kube) {
 	k.run("cli backup create s3://backups/liana")
 	k.awaitHealthy()
 
-	k.run("cli vertex delete note:1 --wait")
+	k.run("cli vertex delete note:1 --wait --yes")
 	k.wantOutput("cli edge count note:1 like --in --linearizable", "0")
 	k.run("cli undo vertex s3://backups/liana note:1 --yes")
 	k.wantImportedLikes()

@@ -150,7 +150,7 @@ func TestKafkaSinkInCluster(t *testing.T) {
 	r.write()
 	broker.Server.Restart(t)
 
-	r.mustRun("vertex", "delete", "note:1")
+	r.mustRun("vertex", "delete", "note:1", "--yes")
 	for key := range r.want.Edges {
 		if key.Dst == "note:1" {
 			delete(r.want.Edges, key)

@@ -225,7 +225,7 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 	args = []string{
 		"import", "edges", "edges.csv", "--edge-type", t.name, "--from", t.from,
 		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", columns,
-		"--where", "5=up", "--duplicates", "first", "--id-wrapper", "none",
+		"--where", "5=up", "--duplicates", "first", "--id-wrapper", "none", "--yes",
 	}
 	if t.labels == "" {
 		args = append(args, "--ignore-columns", "7")
@@ -277,7 +277,7 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 		return err
 	}
 
-	err := s.runCLI(rng, "migrate", "verify", file, "--full", "--repair", "--trust-source")
+	err := s.runCLI(rng, "migrate", "verify", file, "--full", "--repair", "--trust-source", "--yes")
 	for c, ms := range changes {
 		c.recordToolWrites(ms)
 	}

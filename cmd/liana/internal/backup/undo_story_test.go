@@ -364,7 +364,7 @@ func TestUndoAMistake(t *testing.T) {
 	t.Setenv("LIANA_SOURCE_PASSWORD", mysqltest.Password)
 	syncCounts := func(flags string) (stop func()) {
 		return startCommand(t, strings.Fields("sync mysql "+app.mysql.URL()+" --addr "+addrs+
-			" --sync-interval 1s "+flags)...)
+			" --sync-interval 1s --yes "+flags)...)
 	}
 	stopSyncs := []func(){
 		syncCounts("--table notes --vertex-type note " +

@@ -13,24 +13,25 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// Asks reports whether Confirm would ask the user. It does so if standard input is a terminal, except with --yes.
+// Asks reports whether RequireConfirmation would ask the user. It does so if standard input is a terminal, except
+// with --yes.
 func (env *Env) Asks() bool {
 	return !env.Yes && IsTerminal(env.Stdin)
 }
 
-// RequireConfirmation is like Confirm, but also stops a script that does not pass --yes.
-func (env *Env) RequireConfirmation(ctx context.Context, action string) error {
-	if !env.Yes && !env.Asks() {
-		return Usagef("nothing was changed; add --yes to %s", action)
-	}
-	return env.Confirm(ctx, action)
+// Confirm is like RequireConfirmation.
+func (env *Env) Confirm(ctx context.Context, action string) error {
+	return env.RequireConfirmation(ctx, action)
 }
 
-// Confirm asks whether to perform an action, such as "delete user:42", and returns an error unless the answer
-// is yes. It returns nil with --yes or if standard input is not a terminal, so it never blocks a script.
-func (env *Env) Confirm(ctx context.Context, action string) error {
-	if !env.Asks() {
+// RequireConfirmation returns an error unless the user consents to an action, such as "delete user:42". The consent
+// is either --yes or the answer to a question on the terminal, so a script without that flag fails.
+func (env *Env) RequireConfirmation(ctx context.Context, action string) error {
+	if env.Yes {
 		return nil
+	}
+	if !env.Asks() {
+		return Usagef("not confirmed; add --yes to %s", action)
 	}
 
 	question := fmt.Sprintf("Do you want to %s? [y/N] ", auth.Redact(action))
@@ -51,7 +52,7 @@ func (env *Env) Confirm(ctx context.Context, action string) error {
 		}
 	case <-ctx.Done():
 	}
-	return errors.New("not confirmed, so nothing was changed")
+	return fmt.Errorf("not confirmed, so the command did not %s", action)
 }
 
 // prompt writes a question to the terminal itself, because standard error may be redirected. It fails in a

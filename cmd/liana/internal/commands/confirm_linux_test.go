@@ -47,6 +47,7 @@ edges:
 	importPins := "import edges --edge-type pin --from user --to note " + clitest.WriteTempFile(t,
 		"src,dst\n1,7\n2,7\n")
 	importCounters := "import counters " + clitest.WriteTempFile(t, "key,value\nvisits,1\n")
+	lowerCounters := "import counters " + clitest.WriteTempFile(t, "key,value\nvisits,0\n")
 	dropPins := "schema put " + clitest.WriteTempFile(t, withoutPins)
 
 	for _, harmless := range []string{importPins, importCounters + " --add old", dropPins + " --dry-run"} {
@@ -63,7 +64,7 @@ edges:
 		{"backup prune /old --keep 1", "delete all but the newest backup of each cluster in /old?"},
 		{"cluster reset-clock", "set the time"},
 		{importPins + " --duplicates last", "overwrite data"},
-		{importCounters, "overwrite data"},
+		{lowerCounters, "overwrite data"},
 		{dropPins, "apply this schema"},
 	} {
 		clitest.Decline(t, c.action, args(c.line)...)
@@ -85,7 +86,7 @@ func TestConfirmationInShellOnTerminal(t *testing.T) {
 		{`"$@" 2>/dev/null`, "[y/N]", false},
 		{`"$@" 2>&1 | cat`, "[y/N]", false},
 		{`"$@" </dev/tty 2>/dev/null`, "[y/N]", false},
-		{`echo n | "$@"`, "deleting", true},
+		{`echo y | "$@"`, "add --yes", false},
 		{`set -m; "$@" & wait`, "in the background; add --yes", false},
 		{`set -m; "$@" --yes & wait`, "deleting", true},
 	} {

@@ -56,6 +56,8 @@ type RejectedRow struct {
 // Result holds the outcomes of importing the rows of one batch.
 type Result struct {
 	Created, Existing uint64
+	// Overwritten counts the counters that had another value.
+	Overwritten uint64
 	// InversePending counts the created edges whose inverse, the copy stored with the destination
 	// vertex, has not been written yet.
 	InversePending uint64

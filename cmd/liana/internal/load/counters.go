@@ -23,6 +23,9 @@ type CounterRow struct {
 	Value, ExpireAt int64
 	Vanished        bool
 	Err             error // non-nil if the value is not an integer
+
+	// overwrites is true if the row replaces a value other than 0.
+	overwrites bool
 }
 
 func (r *CounterRow) rejected(reason string) RejectedRow {
@@ -45,6 +48,9 @@ type CounterSync struct {
 	// Receipt, if not empty, makes CounterSync add the source's values to Liana's instead of copying them.
 	// The server stores the receipt with each increment, and rejects a second increment that has it.
 	Receipt string
+	// Confirm, if non-nil, receives a description of each change that overwrites a counter, before it is made. An
+	// error stops the load.
+	Confirm func(ctx context.Context, what string) error
 }
 
 // maxStableReadAttempts limits the reads of a source counter that keeps changing. After the last
@@ -78,6 +84,9 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 				unstable = append(unstable, row)
 			case c.Static && current.GetExists() && !canIncrement(current, row):
 				changing[cli.FormatCounter(row.Ref)] = true
+				if err := c.confirmChange(ctx, row, current); err != nil {
+					return err
+				}
 				if err := c.set(ctx, t, row); err != nil {
 					return err
 				}
@@ -87,6 +96,9 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 				t.Existing++
 			default:
 				changing[cli.FormatCounter(row.Ref)] = true
+				if err := c.confirmChange(ctx, row, current); err != nil {
+					return err
+				}
 				change = append(change, row)
 				increments = append(increments, c.newIncrement(row, row.Value-current.GetValue()))
 			}
@@ -98,6 +110,21 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 		remaining = unstable
 	}
 	return nil
+}
+
+// confirmChange records whether row overwrites Liana's counter, and if so calls Confirm. A counter that is 0 has nothing
+// to lose.
+func (c *CounterSync) confirmChange(ctx context.Context, row *CounterRow, current *lianav1.Counter) error {
+	row.overwrites = current.GetValue() != 0
+	if c.Confirm == nil || !row.overwrites {
+		return nil
+	}
+
+	what := fmt.Sprintf("%s would change from %d to %d", cli.FormatCounter(row.Ref), current.GetValue(), row.Value)
+	if current.GetValue() == row.Value {
+		what = cli.FormatCounter(row.Ref) + " would get another expiry"
+	}
+	return c.Confirm(ctx, what)
 }
 
 // add adds the values of a batch to Liana's counters.
@@ -134,6 +161,14 @@ func (t *batchTally) recordUnreadable(row *CounterRow) bool {
 	return row.Err != nil || row.Vanished
 }
 
+func (t *batchTally) recordWritten(row *CounterRow) {
+	if row.overwrites {
+		t.Overwritten++
+	} else {
+		t.Created++
+	}
+}
+
 // canIncrement reports whether an increment can make current equal to row. An increment does not
 // change the expiration time, and its delta has only 64 bits.
 func canIncrement(current *lianav1.Counter, row *CounterRow) bool {
@@ -150,7 +185,7 @@ func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) e
 	})
 	switch {
 	case err == nil:
-		t.Created++
+		t.recordWritten(row)
 	case IsRejected(err):
 		t.Rejected = append(t.Rejected, row.rejected(status.Convert(err).Message()))
 	default:
@@ -228,7 +263,7 @@ func (c *CounterSync) increment(
 			t.Rejected = append(t.Rejected, rows[i].rejected(
 				cli.FormatCounter(rows[i].Ref)+" would be outside the metric's min and max in the schema"))
 		default:
-			t.Created++
+			t.recordWritten(rows[i])
 		}
 	}
 	return nil

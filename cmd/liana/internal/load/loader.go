@@ -46,14 +46,17 @@ type Options struct {
 	// Sequential, if non-nil, reports whether the outcome of a mutation depends on the earlier rows of
 	// other edges. A batch with such a mutation is sent only after all earlier batches have completed.
 	Sequential func(*lianav1.Mutation) bool
-	// Overwrite, if non-nil, receives the rows whose edges already exist. It reports for each whether
-	// its time and attributes replace the stored ones.
-	Overwrite func(context.Context, []*lianav1.Mutation) ([]bool, error)
+	// Overwrite, if non-nil, selects the existing edges to replace.
+	Overwrite OverwriteRule
 	// RetryTimeout limits how long retries continue without progress. Zero means one minute.
 	RetryTimeout time.Duration
 	// OnBatch receives the result of each batch, in source order. An error stops the load.
 	OnBatch func(*Batch, Result) error
 }
+
+// An OverwriteRule receives the rows whose edges already exist. It reports for each whether its time and attributes
+// replace the stored ones.
+type OverwriteRule func(context.Context, []*lianav1.Mutation) ([]bool, error)
 
 // loader is the state of one load. The goroutine of Run reads the source and completes the batches.
 // Each pending batch has a goroutine that sends its mutations.

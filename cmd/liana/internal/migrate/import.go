@@ -16,7 +16,10 @@ import (
 
 const addHelp = `With --add NAME, the values are added to Liana's counters instead of replacing them. Each counter
 stores a receipt for NAME, so it is changed only once, even if the import is repeated later, on another
-machine or with other values. A counter that already has the receipt counts as existing.`
+machine or with other values. A counter that already has the receipt counts as existing.
+
+Without --add, the import asks before it first changes a counter that has another value, and a script
+stops there unless it has --yes. Such counters count as overwritten.`
 
 const bulkHelp = `--mode bulk is much faster, but needs an empty edge type, the admin role, and about 70 bytes per edge
 in --temp-dir. Until the load ends, the edge type reads as empty and rejects writes. A load that fails or
@@ -85,10 +88,15 @@ func (f *importFlags) run(ctx context.Context, env *cli.Env, source datasource.S
 	if f.dryRun {
 		return previewImport(ctx, env, source, f.Options)
 	}
-	if err := confirmImport(ctx, env, source, f.Options); err != nil {
-		return err
+
+	opts := f.Options
+	if !env.Yes {
+		opts.Confirm = func(ctx context.Context, what string) error {
+			return env.RequireConfirmation(ctx, fmt.Sprintf("overwrite data in the cluster at %s (%s)",
+				env.Conn.Addr, what))
+		}
 	}
-	return runImport(ctx, env, source, target, f.Options)
+	return runImport(ctx, env, source, target, opts)
 }
 
 // configureImport turns cmd into a command that imports the file that open returns for its argument.
@@ -124,21 +132,6 @@ func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (d
 	}
 }
 
-// confirmImport asks the user if the import can overwrite stored data.
-func confirmImport(ctx context.Context, env *cli.Env, source datasource.Source, opts importer.Options) error {
-	if !env.Asks() {
-		return nil
-	}
-	overwrites, err := opts.Overwrites(ctx, source, datasource.NewTarget(env))
-	if err != nil {
-		return err
-	}
-	if !overwrites {
-		return nil
-	}
-	return env.Confirm(ctx, fmt.Sprintf("overwrite data in the cluster at %s with the imported values", env.Conn.Addr))
-}
-
 func runImport(
 	ctx context.Context, env *cli.Env, source datasource.Source, target datasource.Target, opts importer.Options,
 ) error {
@@ -149,7 +142,11 @@ func runImport(
 
 	// A failed import also prints how far it got.
 	printErr := env.Out.Value(s, func(w io.Writer) {
-		fmt.Fprintf(w, "read %d = created %d + existing %d + rejected %d\n", s.Read, s.Created, s.Existing, s.Rejected)
+		fmt.Fprintf(w, "read %d = created %d", s.Read, s.Created)
+		if s.Overwritten > 0 {
+			fmt.Fprintf(w, " + overwritten %d", s.Overwritten)
+		}
+		fmt.Fprintf(w, " + existing %d + rejected %d\n", s.Existing, s.Rejected)
 	})
 	if err != nil {
 		return err

@@ -345,7 +345,7 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 			clitest.MustRun(t, "export", kind, "--file-format", c[0], "--file", name, "--addr", from)
 			got := importJSON(t, 0, append([]string{"import", kind, name, "--addr", addr}, flags...)...)
 			want := map[string]int{"edges": len(edges), "counters": len(counters)}[kind]
-			if got.Created != uint64(want) {
+			if got.Created+got.Overwritten != uint64(want) {
 				t.Errorf("%s: got %+v, want %d %s", c, got, want, kind)
 			}
 		}

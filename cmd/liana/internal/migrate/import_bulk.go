@@ -84,7 +84,7 @@ accepts writes again. Online imports are not affected.`,
 
 			if s.Active {
 				action := fmt.Sprintf("abort the bulk load and delete the %s edges that it has uploaded", s.Type)
-				if err := env.Confirm(cmd.Context(), action); err != nil {
+				if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 					return err
 				}
 

@@ -197,7 +197,7 @@ func finishSources(ctx context.Context, env *cli.Env, sources []*migrationfile.S
 	if revert {
 		change, effect = (*cutover.Marker).Clear, "allowed"
 		action := fmt.Sprintf("let repairs delete the edges in the cluster at %s that the sources lack", env.Conn.Addr)
-		if err := env.Confirm(ctx, action); err != nil {
+		if err := env.RequireConfirmation(ctx, action); err != nil {
 			return err
 		}
 	}

@@ -42,8 +42,8 @@ all rows on its first start, after a bulk load, and if Liana no longer has the c
 After a restore or a promotion, it stops until you add --full. A second process with the same flags
 waits until the first has stopped.
 
-The API key needs the read role. If standard input is a terminal, the command asks for confirmation
-unless you add --yes.`,
+The API key needs the read role. The command asks for confirmation, because it overwrites the columns,
+so a service or a script must add --yes.`,
 		Example: `  liana sync mysql mysql://liana@db.example/shop --table notes --vertex-type note \
     --columns vertex_id=id,count:like:in=like_count,metric:views=view_count
   liana sync mysql mysql://liana@db1.example/shop mysql://liana@db2.example/shop \
@@ -102,7 +102,8 @@ func runSync(ctx context.Context, env *cli.Env, config *sqlsync.Config) error {
 	if err := config.Validate(); err != nil {
 		return err
 	}
-	if err := env.Confirm(ctx, "overwrite data in MySQL with that of the cluster at "+env.Conn.Addr); err != nil {
+	action := "overwrite data in MySQL with that of the cluster at " + env.Conn.Addr
+	if err := env.RequireConfirmation(ctx, action); err != nil {
 		return err
 	}
 

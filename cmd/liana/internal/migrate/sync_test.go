@@ -158,7 +158,7 @@ func (p *syncProcess) logged(text string) bool {
 }
 
 func (c *syncCluster) startSync(source []string, more ...string) *syncProcess {
-	return c.start(slices.Concat([]string{"sync"}, source, more, []string{"--sync-interval=20ms"})...)
+	return c.start(slices.Concat([]string{"sync"}, source, more, []string{"--sync-interval=20ms", "--yes"})...)
 }
 
 func (c *syncCluster) start(args ...string) *syncProcess {

@@ -99,7 +99,7 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 			if opts.Repair && !opts.DryRun {
 				action := fmt.Sprintf("delete or overwrite the edges in the cluster at %s that differ from the source",
 					env.Conn.Addr)
-				if err := env.Confirm(cmd.Context(), action); err != nil {
+				if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 					return &cli.ExitError{Code: cli.ExitNotChecked, Err: err}
 				}
 			}

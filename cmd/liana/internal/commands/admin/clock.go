@@ -38,7 +38,7 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 			action := fmt.Sprintf("set the time of the cluster at %s to about %s "+
 				"(setting it back interrupts watchers, the sink and backups)",
 				env.Conn.Addr, time.Now().UTC().Format(time.RFC3339))
-			if err := env.Confirm(cmd.Context(), action); err != nil {
+			if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 				return err
 			}
 

@@ -58,9 +58,14 @@ func Run(args ...string) Result {
 }
 
 // RunWith runs a command line in which a flag replaces an earlier one of the same name, so that a test
-// can vary a shared command line.
+// can vary a shared command line. It adds --yes to the commands in routineCommands, as a script would.
 func RunWith(cfg commands.Config, args ...string) Result {
 	cmd, _, _ := commands.NewRootCommand(new(cli.Env), cfg, nil).Find(args)
+	isRoutine := slices.Contains(routineCommands, strings.TrimPrefix(cmd.CommandPath(), "liana "))
+	if isRoutine && !slices.Contains(args, "bulk") {
+		args = append(slices.Clip(args), "--yes")
+	}
+
 	var groups [][]string // A flag and its value form one group.
 	for len(args) > 0 {
 		name, _, hasValue := strings.Cut(args[0], "=")
@@ -76,6 +81,13 @@ func RunWith(cfg commands.Config, args ...string) Result {
 		groups, args = append(groups, args[:n]), args[n:]
 	}
 	return RunVerbatim(cfg, slices.Concat(groups...)...)
+}
+
+// routineCommands need confirmation, but most tests use them only to change data. A bulk load is not among them. Use
+// RunVerbatim to test the confirmation itself.
+var routineCommands = []string{
+	"backup prune", "cluster reset-clock", "edge clear", "import abort", "import counters", "import edges",
+	"migrate finish", "migrate import", "migrate verify", "sync mysql", "vertex delete",
 }
 
 var scalarFlagType = regexp.MustCompile(`^(string|bool|duration|(u?int|float)\d*)$`)

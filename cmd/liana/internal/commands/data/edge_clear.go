@@ -49,7 +49,7 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 			}
 
 			action := fmt.Sprintf("delete %s in the cluster at %s", describeClear(req), env.Conn.Addr)
-			if err := env.Confirm(cmd.Context(), action); err != nil {
+			if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 				return err
 			}
 

@@ -73,7 +73,7 @@ func (c vertexChange) confirm(ctx context.Context, env *cli.Env, vertices string
 	if c != deleteVertices {
 		return nil
 	}
-	return env.Confirm(ctx,
+	return env.RequireConfirmation(ctx,
 		fmt.Sprintf("delete all edges and counters of %s in the cluster at %s", vertices, env.Conn.Addr))
 }
 

@@ -17,10 +17,12 @@ type Counts struct {
 	Created  uint64 `json:"created"`
 	Existing uint64 `json:"existing"`
 	Rejected uint64 `json:"rejected"`
+	// Overwritten counts the counters that had another value.
+	Overwritten uint64 `json:"overwritten"`
 }
 
-// Balanced reports whether the created, existing and rejected rows add up to the number of rows read.
-func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Rejected }
+// Balanced reports whether the other counts add up to the number of rows read.
+func (c Counts) Balanced() bool { return c.Read == c.Created+c.Overwritten+c.Existing+c.Rejected }
 
 // checkpoint is the content of a progress file. All rows before Bookmark have been imported or rejected.
 type checkpoint struct {

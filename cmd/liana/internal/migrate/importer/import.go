@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"unicode/utf8"
 
@@ -32,6 +31,9 @@ type Options struct {
 	// Add, if not empty, names an import that adds to the counters instead of setting them. Each counter
 	// accepts a name only once.
 	Add string
+	// Confirm is called before the import first replaces stored data, which its argument describes. An error stops
+	// the import. Nil means that the user has consented in advance.
+	Confirm func(ctx context.Context, what string) error
 }
 
 // Validate returns a usage error for invalid options.
@@ -59,42 +61,6 @@ func (o *Options) Validate() error {
 		return cli.Usagef("--rows-per-second: want a positive number, or 0 for no limit, got %d", o.Rate)
 	}
 	return o.BatchOptions.Validate()
-}
-
-// Overwrites reports whether an import of source can replace counters or edges that target stores.
-func (o *Options) Overwrites(ctx context.Context, source datasource.Source, target datasource.Target) (bool, error) {
-	info := source.Info()
-	setsCounters := info.HasCounters && o.Add == ""
-	hasEdges := len(info.Mappings) > 0 || info.ByType
-	rowsWin := o.Duplicates == "last" || o.Duplicates == "newest"
-	replacesEdges := hasEdges && rowsWin
-	if setsCounters || replacesEdges {
-		return true, nil
-	}
-
-	schema, err := cli.FetchSchema(ctx, target.Admin)
-	if err != nil {
-		return false, err
-	}
-
-	// If a type resolves conflicts by time, a newer row replaces the stored edge regardless of the options.
-	for _, def := range schema.EdgeTypes() {
-		isMapped := slices.ContainsFunc(info.Mappings, func(m *datasource.Mapping) bool { return m.Type == def.Name })
-		isImported := isMapped || info.ByType
-		if isImported && def.ConflictWindow > 0 && mayHaveEdges(ctx, target, def.Name) {
-			return true, nil
-		}
-	}
-	return false, nil
-}
-
-// mayHaveEdges returns false only if an export of the edge type is empty. A failed export must not stop
-// the import, because an API key may be allowed to write but not to export.
-func mayHaveEdges(ctx context.Context, t datasource.Target, edgeType string) bool {
-	errFound := errors.New("found an edge")
-	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
-	_, err := reader.Edges(ctx, edgeType, func(*lianav1.Edge) error { return errFound })
-	return err != nil
 }
 
 // Summary is the result of an import. For a resumed import, the counts include the earlier runs.
@@ -154,6 +120,10 @@ func Run(
 		}
 	}
 
+	if err := r.prepareConsent(ctx, opts); err != nil {
+		return nil, err
+	}
+
 	if err := r.openRejects(opts.RejectsFile); err != nil {
 		return nil, err
 	}
@@ -211,10 +181,11 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 			ReadSource: r.readCounters,
 			Static:     r.source.StaticCounters,
 			Receipt:    opts.Add,
+			Confirm:    r.confirm,
 		},
 		Wait:       opts.Wait,
 		InFlight:   opts.InFlight,
-		Overwrite:  r.overwriteRule(opts.Duplicates),
+		Overwrite:  r.withConsent(r.overwriteRule(opts.Duplicates)),
 		Sequential: r.hasDegreeLimit,
 		OnBatch:    func(b *load.Batch, s load.Result) error { return r.recordBatch(ctx, b, s) },
 	})
@@ -274,7 +245,7 @@ func (r *importer) hasDegreeLimit(m *lianav1.Mutation) bool {
 
 // overwriteRule returns the value of load.Options.Overwrite. It skips the types that resolve conflicts by time,
 // because a row that did not change such an edge has lost against it.
-func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lianav1.Mutation) ([]bool, error) {
+func (r *importer) overwriteRule(duplicates string) load.OverwriteRule {
 	switch duplicates {
 	case "last":
 		return func(_ context.Context, ms []*lianav1.Mutation) ([]bool, error) {

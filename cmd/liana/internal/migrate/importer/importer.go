@@ -31,6 +31,7 @@ type importer struct {
 	stopAtBadRow bool
 	bar          *cli.Progress
 	progress     progressFile
+	consent      consent
 	// checkpoint is the latest resumable state. It is saved periodically.
 	checkpoint checkpoint
 	counts     Counts
@@ -127,6 +128,7 @@ func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result
 	vanished := slices.Concat(b.Vanished, s.Vanished)
 	r.counts.Read += b.Rows - uint64(len(vanished))
 	r.counts.Created += s.Created
+	r.counts.Overwritten += s.Overwritten
 	r.counts.Existing += s.Existing
 	r.inversePending += s.InversePending
 
@@ -274,9 +276,7 @@ func (r *importer) finish(ctx context.Context, err error) error {
 	r.printWarnings()
 	switch {
 	case !r.counts.Balanced():
-		return fmt.Errorf(
-			"internal error: the row counts do not add up (read must equal created + existing + rejected): %+v",
-			r.counts)
+		return fmt.Errorf("internal error: the row counts do not add up to the rows that were read: %+v", r.counts)
 	case bad != nil:
 		return fmt.Errorf("stopped at a bad row (%s): %s %w", imported, r.source.RowNoun, err)
 	case errors.Is(err, context.Canceled):
