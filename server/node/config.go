@@ -55,7 +55,8 @@ type Config struct {
 	// Redis describes the Redis deployment of the read cache. Setting `redis.addrs` enables the cache. Use the same
 	// deployment on all nodes.
 	Redis RedisConfig `yaml:"redis"`
-	// Cache tunes the read cache. It has no effect unless `redis.addrs` is set.
+	// Cache tunes the read cache. `cache.staleness` and `cache.max_count_copies` also govern the copies of counts,
+	// which need no Redis. The other settings have no effect unless `redis.addrs` is set.
 	Cache CacheConfig `yaml:"cache"`
 	// Sink configures the publishing of every change. Set either `sink.kafka.brokers` or `sink.redis.addrs`, and
 	// use the same settings on all storage nodes. See docs/changes.md#publish-to-kafka-or-redis.
