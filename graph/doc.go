@@ -17,6 +17,6 @@
 //
 // Package router sends each request to a node that can serve it. There, package store proposes
 // writes to the shard's Raft group and serves reads from immutable views. Packages query and watch
-// build traversals, set operations and change streams on those reads. Packages check and archive
-// verify replicas and backups.
+// build traversals, set operations and change streams on those reads. Package check verifies and
+// repairs the stored data.
 package graph

@@ -271,9 +271,7 @@ func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
 // awaitBatch reserves a place in the next sync of the node's log store. It leaves commands queued while the
 // store is syncing, so that all commands that arrive during a sync share one entry.
 //
-// That wait, queue.gather and the schedule all make entries fuller, so measure them together. On three replicas
-// with a fast disk and network, likes were 4% faster than without the schedule's interval, and 25% faster than
-// without all three. With 12 shards, the wait alone gains about 8%.
+// That wait, queue.gather and the schedule all make entries fuller, so measure them together.
 func (p *proposer) awaitBatch() {
 	if synced := p.log.Reserve(); synced != nil {
 		select {

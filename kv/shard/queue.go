@@ -179,8 +179,7 @@ func (q *queue) onAlarm() {
 
 // gather yields the CPU until the queue stops growing or its length reaches count. This lets callers that
 // are already runnable add their commands to an entry that is starting. gather never sleeps, so a lone
-// caller is delayed by only one yield. It added 11% to the throughput of likes with 12 shards, and
-// nothing with one.
+// caller is delayed by only one yield. It helps only if a node has many shards.
 func (q *queue) gather(count int) {
 	for last := 0; ; {
 		n := q.length()

@@ -9,7 +9,6 @@ import (
 // Callers tracks the goroutines that call through a set of clients, so that their next calls can share a frame.
 // A goroutine that has just been given a response is likely to call again. A frame therefore waits for the
 // goroutines that were woken before it began and have not run yet. No timer is involved, so a lone call never waits.
-// With 32 callers that read feed pages, the wait added 10% to the throughput.
 //
 // The zero value is ready to use. It is safe for concurrent use.
 type Callers struct {

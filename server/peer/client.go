@@ -64,8 +64,6 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 
 // call sends a request, on a shared stream if possible. If write is true, a failure after sending is
 // reported as kv.ErrOutcomeUnknown.
-//
-// The shared stream saved 9% of the server CPU time for likes through a gateway.
 func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {
 	req.Traceparent = calltrace.Inject(ctx)
 	return c.exchangeSchema(ctx, req, func() (*peerv1.Response, error) {

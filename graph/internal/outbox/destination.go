@@ -30,8 +30,7 @@ type destination struct {
 // maxInFlight returns how many commands may be in flight. It is small unless the network is slow, so that the
 // streams of a busy node share commands. d.mu must be held.
 //
-// The limit saved no CPU time with 12 shards and 64 callers. It remains as the bound on what a slow
-// destination can accumulate.
+// The limit also bounds what a slow destination can accumulate.
 func (d *destination) maxInFlight() int { return minInFlightLimit * d.gauge.InFlightLimit() }
 
 // unlockAndSend releases d.mu. It then submits a new command if a stream has something to send,

@@ -26,7 +26,7 @@ type Unwritten struct {
 	changed, paged listFilter
 
 	// stripes divides the lists, because a feed page takes a read lock for each note that has changed recently.
-	// With one lock, that caused 72% of all lock waiting on 16 threads.
+	// A single lock would make the cores wait for each other.
 	stripes [unwrittenStripes]listChanges
 
 	stringsMu sync.RWMutex

@@ -60,8 +60,7 @@ func (l *link) run(ctx context.Context, receive func(shard uint32, id uint64, te
 		defer cancel()
 		for w := bufio.NewWriterSize(l, linkBufferBytes); w.Flush() == nil && l.unsent.wait(ctx); {
 			if l.shared.Load() {
-				// Let the other runnable groups add their messages. With 12 shards, this saved 7% of the CPU time
-				// per like.
+				// Let the other runnable groups add their messages, so that one write carries them all.
 				runtime.Gosched()
 			}
 			for _, b := range l.unsent.take(math.MaxInt) {

@@ -144,7 +144,7 @@ func (f *dataFile) rowNoun() string {
 	return "line"
 }
 
-// baseInfo returns the part of sourceInfo that does not depend on the kind of records.
+// baseInfo returns the part of Info that does not depend on the kind of records.
 func (f *dataFile) baseInfo(settings any) Info {
 	info := Info{
 		Identity:       f.Identity(),

@@ -121,8 +121,8 @@ func (s *batcher) reject(b *load.Batch, r datasource.Row, reason error) bool {
 	return true
 }
 
-// keepText returns a truncated copy of a row's text, as truncateRow does. The copies share a
-// buffer, which avoids an allocation per row.
+// keepText returns a truncated copy of a row's text, as datasource.TruncateRow does. The copies
+// share a buffer, which avoids an allocation per row.
 func (s *batcher) keepText(text []byte) (kept []byte) {
 	if len(s.texts) < datasource.MaxRowTextBytes {
 		s.texts = make([]byte, 16<<10)

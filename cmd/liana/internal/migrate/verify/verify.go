@@ -20,7 +20,7 @@ type Options struct {
 	SaveDir     string
 	Samples     int
 	Tolerance   time.Duration
-	Duplicates  string // "first", "last", or empty as in ImportOptions
+	Duplicates  string // "first", "last", or empty as in an import
 	MaxListed   int
 }
 
