@@ -2,8 +2,10 @@
 
 # Tools run at these versions everywhere; `go run` fetches and caches them.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-BUF         := github.com/bufbuild/buf/cmd/buf@v1.76.0
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
+
+# The gate needs buf, and compiling it would take minutes. Its makers publish the program on npm.
+BUF := npx --yes --prefer-offline @bufbuild/buf@1.76.0
 
 # All builds without the race detector use the same flags, so that they share the build cache. They omit
 # DWARF data, which takes time to generate. Stack traces and profiles do not need it.

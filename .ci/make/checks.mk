@@ -66,9 +66,12 @@ workflow-check: ## Check the GitHub Actions workflows (needs actionlint)
 	actionlint .github/workflows/*.yml
 
 .PHONY: proto-check
-proto-check: ## Check the .proto files for breaking changes, and that the generated code matches them
+proto-check: ## Check that the generated code matches the .proto files
 	@$(PLAIN) .ci/proto-check $(BUF)
 
 # .ci/run passes these targets to make -j 2. step-NAME makes NAME, and records its outcome and its times.
 step-%:
 	@.ci/step $* make -s $*
+
+# The released examples use the clients that test-clients builds.
+step-test-released-examples: step-test-clients

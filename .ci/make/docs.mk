@@ -5,7 +5,7 @@ DOCS_PYTHON := .ci/docs/.venv/bin/python
 .PHONY: docs
 docs: build ## Build the documentation site in bin/docs, and check its links and plots
 	@.ci/docs/install
-	$(PLAIN) go run $(BUF) generate --timeout 0 --template .ci/docs/buf.gen.yaml
+	$(PLAIN) $(BUF) generate --timeout 0 --template .ci/docs/buf.gen.yaml
 	$(DOCS_PYTHON) .ci/docs/cli.py bin/liana >.ci/docs/generated/liana.md
 	$(DOCS_PYTHON) .ci/docs/cli.py bin/lianad >.ci/docs/generated/lianad.md
 	$(DOCS_PYTHON) .ci/docs/plots.py --check docs/results

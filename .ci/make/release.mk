@@ -9,7 +9,3 @@ dist: ## Build the artifacts of a release in dist/ (VERSION, ARTIFACTS, PLATFORM
 	@rm -rf dist
 	@$(PLAIN) go run -C .ci/dist . -repo ../.. -out ../../dist -artifacts '$(ARTIFACTS)' -platforms '$(PLATFORMS)' \
 	  $(if $(filter-out file,$(origin VERSION)),-version '$(VERSION)')
-
-.PHONY: proto-baseline
-proto-baseline: proto-check ## Record the .proto files of a release, for proto-check to compare with
-	cd proto && $(PLAIN) go run $(BUF) build --exclude-source-info -o released.binpb.gz

@@ -11,7 +11,8 @@ CLI_PKGS       := $(addprefix ./cmd/liana/internal/,migrate backup commands comm
 CLIENT_PKGS    := ./tests/conformance ./tests/conformance/spring
 BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKGS) $(SMOKE_PKG) $(CLIENT_PKGS)
 CONTAINER_PKG  := ./tests/containers
-UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS) $(CONTAINER_PKG),$(ALL_PKGS))
+RELEASED_PKG   := ./tests/released
+UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS) $(CONTAINER_PKG) $(RELEASED_PKG),$(ALL_PKGS))
 
 # test-race covers the concurrent core. test-long runs all other packages with the race detector.
 RACE_PKGS := ./graph/store ./server ./server/node ./kv/shard/... ./kv/pebblekv ./kv/writebehind ./graph/router \
@@ -69,6 +70,19 @@ test-clients: build ## Check the Go client and others, and run their conformance
 	@.ci/check-clients $(CLIENTS)
 	export LIANA_CLIENTS=1 LIANA_DRIVERS=$${LIANA_DRIVERS:-$$(echo $(DRIVERS) | tr ' ' ,)}; \
 	$(FULL_TEST) -p 1 ./tests/conformance $(if $(filter spring,$(CLIENTS)),./tests/conformance/spring)
+
+# These targets compare this tree with the commit in .ci/released-commit. The tests of upgrades are in E2E_PKG.
+.PHONY: test-released-formats test-released-guides test-released-clients test-released-examples
+test-released-formats: ## Check that the protocol, golden files and fixtures of the released commit are intact
+	LIANA_BUF='$(BUF)' $(FULL_TEST) -skip '^TestReleased(Clients|Examples)' $(RELEASED_PKG)
+test-released-guides: build ## Run the commands in the released guides with today's programs
+	@.ci/deps
+	LIANA_TOUR=1 $(FULL_TEST) -run '^TestReleasedTours$$' ./tests/arch
+test-released-clients: build ## Run the released clients and examples against today's server
+	@.ci/deps
+	LIANAD=$(CURDIR)/bin/lianad $(FULL_TEST) -run '^TestReleasedClients' $(RELEASED_PKG)
+test-released-examples: build ## Run the released examples with today's clients, after make test-clients
+	LIANAD=$(CURDIR)/bin/lianad $(FULL_TEST) -run '^TestReleasedExamples' $(RELEASED_PKG)
 
 DIST_TEST = cd .ci/dist && PLATFORMS='$(PLATFORMS)' $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 2h $(TEST_FLAGS) .
 

@@ -41,15 +41,23 @@ var (
 	buildExample  = sync.OnceValues(func() (string, error) { return buildPrograms("./examples/likes") })
 )
 
-// buildPrograms compiles programs into bin/test and returns that directory. All test packages share it,
-// because linking takes seconds and "go build" skips a program that is up to date.
-func buildPrograms(packages ...string) (string, error) {
+// ModuleDir returns the absolute path of the repository.
+func ModuleDir() (string, error) {
 	// The tests of cmd/lianabench run in another module, so the current module may not be the root.
-	moduleDir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/lianadb/liana").Output()
+	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/lianadb/liana").Output()
 	if err != nil {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
-	root := strings.TrimSpace(string(moduleDir))
+	return strings.TrimSpace(string(dir)), nil
+}
+
+// buildPrograms compiles programs into bin/test and returns that directory. All test packages share it,
+// because linking takes seconds and "go build" skips a program that is up to date.
+func buildPrograms(packages ...string) (string, error) {
+	root, err := ModuleDir()
+	if err != nil {
+		return "", err
+	}
 	dir := filepath.Join(root, "bin", "test")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err

@@ -136,17 +136,25 @@ func TestTours(t *testing.T) {
 				testenv.SkipInGate(t, "the guides use many other programs")
 			}
 
-			// t.Context would be canceled before the cleanup stops the server.
-			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
-			t.Cleanup(cancel)
-			runTour(ctx, t, tour.file, tour.inRoot, steps)
+			for line, err := range runTour(t, root, tour.file, tour.inRoot, steps) {
+				t.Errorf("%s:%d: %v", tour.file, line, err)
+			}
 		})
 	}
 }
 
-func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps []step) {
+// runTour runs steps with the programs in bin, and with the examples of the given source tree. It returns the
+// failures by line.
+func runTour(t *testing.T, tree, file string, inRoot bool, steps []step) map[int]error {
+	// t.Context would be canceled before the cleanup stops the server.
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	t.Cleanup(cancel)
+
 	bin, err := filepath.Abs(filepath.Join(root, "bin"))
 	if err != nil {
+		t.Fatal(err)
+	}
+	if tree, err = filepath.Abs(tree); err != nil {
 		t.Fatal(err)
 	}
 	// The daily quotas of the examples must not reset during a tour.
@@ -156,12 +164,14 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 	dir := t.TempDir()
 	at := startServer(ctx, t, filepath.Join(bin, "lianad"), dir)
 	writeCLIWrapper(t, dir, filepath.Join(bin, "liana"), at.grpc)
-	if err := os.Symlink(filepath.Join(bin, "../examples"), filepath.Join(dir, "examples")); err != nil {
+	if err := os.Symlink(filepath.Join(tree, "examples"), filepath.Join(dir, "examples")); err != nil {
 		t.Fatal(err)
 	}
 	if inRoot {
-		dir = root
+		dir = tree
 	}
+
+	failures := map[int]error{}
 	for _, s := range steps {
 		program, _, _ := strings.Cut(strings.TrimPrefix(s.command, "until "), " ")
 		if program != "go" && !strings.HasPrefix(program, "bin/") {
@@ -174,8 +184,11 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 			t.Logf("%s:%d: skipped because Python packages are missing; run .ci/deps", file, s.line)
 			continue
 		}
-		runStep(ctx, t, dir, file, at, s)
+		if err := runStep(ctx, t, dir, at, s); err != nil {
+			failures[s.line] = err
+		}
 	}
+	return failures
 }
 
 // hasPython reports whether the system package for the Python example is installed.
@@ -184,17 +197,19 @@ func hasPython(ctx context.Context) bool {
 }
 
 // runStep runs one command in a shell and checks its output.
-func runStep(ctx context.Context, t *testing.T, dir, file string, at addresses, s step) {
+func runStep(ctx context.Context, t *testing.T, dir string, at addresses, s step) error {
 	t.Helper()
 	cmd := exec.CommandContext(ctx, "sh", "-c", at.substitute(s.command))
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()
 	t.Logf("$ %s\n%s", s.command, out)
 	if err != nil {
-		t.Errorf("%s:%d: %s: %v\n%s", file, s.line, s.command, err, out)
-	} else if !containsWords(string(out), s.want) {
-		t.Errorf("%s:%d: %s: printed\n%swant %q in it", file, s.line, s.command, out, s.want)
+		return fmt.Errorf("%s: %w\n%s", s.command, err, out)
 	}
+	if !containsWords(string(out), s.want) {
+		return fmt.Errorf("%s: printed\n%swant %q in it", s.command, out, s.want)
+	}
+	return nil
 }
 
 // containsWords reports whether out contains text as whole words, ignoring differences in spacing.
