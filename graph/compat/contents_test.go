@@ -43,6 +43,9 @@ func (c *contents) addPeriod(name string, start, value int64) {
 	}
 }
 
+// hasPeriods reports whether the fixture's schema has metrics with periods. The first one does not.
+func (c *contents) hasPeriods() bool { return len(c.periods) > 0 }
+
 type counterValue struct{ value, expireAt int64 }
 
 var numberRange = regexp.MustCompile(`\{(\d+)\.\.(\d+)\}`)
@@ -313,8 +316,9 @@ func describeEdges(edges []*pb.Edge) (lines []string) {
 // verifyRankings compares the rankings of the schema.
 func (s *server) verifyRankings(want *contents) {
 	s.t.Helper()
-	counts := map[string]map[string]int64{
-		"most_liked": {}, "recently_liked": {}, "most_viewed": {}, "best_raters": {}, "recently_played": {},
+	counts := map[string]map[string]int64{"most_liked": {}, "recently_liked": {}, "most_viewed": {}, "best_raters": {}}
+	if want.hasPeriods() {
+		counts["recently_played"] = map[string]int64{}
 	}
 	for _, e := range want.edges {
 		if e.Type == "rating" && slices.Contains(e.Labels, "5") {

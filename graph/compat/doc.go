@@ -1,6 +1,7 @@
 // Package compat tests that this version reads what earlier releases wrote. It has no other code.
 //
-// Each directory in testdata is the fixture of one release:
+// Each numbered directory in testdata is the fixture of one release. Commit 06c9a2be wrote 0.0, and 4c5c9ada
+// wrote 0.1. A fixture has these files:
 //
 //	data.zip      the data directory of a node that crashed with unapplied log entries and running jobs
 //	backups.zip   a backup location with one backup and a change archive

@@ -77,7 +77,7 @@ func (f fixture) testDirectory(t *testing.T) {
 		r := round{s, number}
 		r.checkRetries()
 		r.checkQuotas()
-		r.checkRules()
+		r.checkRules(want)
 		r.importAdditively()
 	}
 	s.write(want, 3)
@@ -127,7 +127,7 @@ func (s *server) checkRestored(want *contents, rounds int) {
 	s.verifyTotals(want)
 	for number := 1; number <= rounds; number++ {
 		round{s, number}.checkQuotas()
-		round{s, number}.checkRules()
+		round{s, number}.checkRules(want)
 		round{s, number}.importAdditively()
 	}
 	s.write(want, rounds)
@@ -219,7 +219,7 @@ func (r round) checkQuotas() {
 }
 
 // checkRules sends writes that the schema, a tombstone or a receipt must keep from having an effect.
-func (r round) checkRules() {
+func (r round) checkRules(want *contents) {
 	for _, c := range []struct {
 		edge *pb.Edge
 		want string
@@ -241,6 +241,9 @@ func (r round) checkRules() {
 	credit := &pb.IncrByRequest{Increment: r.increment("user:$01/credits", 1)}
 	if resp := call(r.server, r.counters.IncrBy, credit); resp.Changed {
 		r.t.Errorf("round %d: an increment crossed the maximum of its metric: %v", r.number, resp)
+	}
+	if !want.hasPeriods() {
+		return
 	}
 	if err := r.incrementPeriodWithReceipt(); reason(err) != "CONDITION_FAILED" {
 		r.t.Errorf("round %d: an increment of a period with a used receipt returns %v", r.number, err)
@@ -270,14 +273,20 @@ func (s *server) write(want *contents, lastRound int) {
 		delete(want.edges, name)
 	}
 	want.derived["user:1/likes_received"] += 2 - 1
-	want.derived["user:1/daily_likes"] += 2 - 1
-	want.periods["user:1/daily_likes"][at(today)] += 2 - 1
-	for _, name := range []string{"note:1/views", "note:1/plays", "tag:go/uses", "key:daily1"} {
+
+	counters := []string{"note:1/views", "tag:go/uses", "key:daily1"}
+	if want.hasPeriods() {
+		want.derived["user:1/daily_likes"] += 2 - 1
+		want.periods["user:1/daily_likes"][at(today)] += 2 - 1
+
+		counters = append(counters, "note:1/plays")
+		want.periods["note:1/plays"][at(today)] += 5
+		want.derived["user:1/plays_received"] += 5
+		want.periods["user:1/plays_received"][at(today)] += 5
+	}
+	for _, name := range counters {
 		call(s, s.counters.IncrBy, &pb.IncrByRequest{Increment: r.increment(name, 5)})
 		want.counters[name] = counterValue{want.counters[name].value + 5, want.counters[name].expireAt}
 	}
-	want.periods["note:1/plays"][at(today)] += 5
-	want.derived["user:1/plays_received"] += 5
-	want.periods["user:1/plays_received"][at(today)] += 5
 	s.verify(want)
 }
