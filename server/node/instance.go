@@ -55,7 +55,7 @@ type instance struct {
 
 	// Components, in the order in which they are opened.
 	server    *server.Server
-	peerPort  *peer.Server       // nil if a standalone node could not bind the default port
+	peerPort  *peer.Server       // nil if a standalone node has none
 	peerCerts *auth.Certificates // nil without cluster.tls
 	discovery *discovery
 	dir       *datadir.Dir // outlives the instance
@@ -86,7 +86,9 @@ func (n *instance) successor() *instance {
 	cfg.GRPCAddr = withPortOf(cfg.GRPCAddr, n.server.GRPCAddr())
 	cfg.HTTPAddr = withPortOf(cfg.HTTPAddr, n.server.HTTPAddr())
 	cfg.RESPAddr = withPortOf(cfg.RESPAddr, n.server.RESPAddr())
-	cfg.PeerAddr = withPortOf(cfg.PeerAddr, n.discovery.self.PeerAddr)
+	if bound := n.discovery.self.PeerAddr; cfg.PeerAddr != "" && bound != "" {
+		cfg.PeerAddr = withPortOf(cfg.PeerAddr, bound)
+	}
 
 	next := newInstance(cfg)
 	next.dir = n.dir
