@@ -286,7 +286,7 @@ func TestLevelRisesAfterDelay(t *testing.T) {
 
 func TestEditRequiresFeatureLevel(t *testing.T) {
 	m := testMap(t, 3)
-	m.Level = graph.CurrentFeatureLevel - 1
+	m.Level = graph.FirstFeatureLevel - 1
 	client := &catalogClient{maps: catalog.NewMapCache(m)}
 	err := client.edit(t.Context(), catalog.AnyVersion, &catalogv1.FinishSplit{Shard: 0, At: 5, New: 9})
 	if err == nil || !strings.Contains(err.Error(), "upgrade all nodes first") {
