@@ -150,6 +150,18 @@ const (
 	Absent  Field = math.MinInt64 + 1 // the counter does not exist
 )
 
+// FieldOfMetric returns the cached form of a metric. A metric that was stored with an expiry is not cached, because the
+// change log does not record the moment at which it expires.
+func FieldOfMetric(value int64, exists bool, expireAt int64) Field {
+	switch {
+	case !exists:
+		return Absent
+	case expireAt != 0:
+		return Unknown
+	}
+	return FieldOf(value)
+}
+
 // FieldOf returns value as a Field, or Unknown if it is reserved.
 func FieldOf(value int64) Field {
 	if Field(value) <= Absent {

@@ -66,7 +66,7 @@ func (c *column) width() int {
 func (c *column) encode(record []uint32, r *graph.LookupResult) {
 	words := record[c.offset:][:c.width()]
 	if c.lookup.Kind == graph.LookupCounter {
-		metric := encodeMetric(r.Value, r.Found)
+		metric := encodeMetric(cache.FieldOfMetric(r.Value, r.Found, r.Time))
 		copy(words, metric[:])
 		return
 	}
@@ -78,11 +78,7 @@ func (c *column) encode(record []uint32, r *graph.LookupResult) {
 	}
 }
 
-func encodeMetric(value int64, exists bool) [2]uint32 {
-	field := cache.Absent
-	if exists {
-		field = cache.FieldOf(value)
-	}
+func encodeMetric(field cache.Field) [2]uint32 {
 	return [2]uint32{uint32(field >> 32), uint32(field)}
 }
 

@@ -148,10 +148,7 @@ func appendCountsOps(b []byte, c *graph.Change) []byte {
 }
 
 func appendMetricOp(b []byte, c *graph.Change) []byte {
-	value := cache.FieldOf(c.Value)
-	if c.Deleted {
-		value = cache.Absent
-	}
+	value := cache.FieldOfMetric(c.Value, !c.Deleted, c.ExpireAt)
 
 	var buf [9]byte
 	return appendCountsOp(b, c.Position, fieldSet, cache.MetricField(c.Counter.Metric), value.Append(buf[:0]))

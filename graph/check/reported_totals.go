@@ -15,6 +15,7 @@ import (
 type reportedTotals struct {
 	reported, counted graph.Totals
 	schema            *graph.Schema
+	now               int64 // of the view
 	recount           func()
 }
 
@@ -26,7 +27,7 @@ func (s *scan) acquire(ctx context.Context, r *Replica) (*view.View, error) {
 
 	v, totals, err := r.AcquireTotals(ctx)
 	if totals != nil {
-		s.reported[v.Shard] = &reportedTotals{reported: *totals, schema: v.Schema, recount: r.Recount}
+		s.reported[v.Shard] = &reportedTotals{reported: *totals, schema: v.Schema, now: v.Now, recount: r.Recount}
 	}
 	return v, err
 }
@@ -39,7 +40,7 @@ func (t *reportedTotals) addEdges(counted codec.Totals) {
 
 func (t *reportedTotals) addMetrics(row *view.StoredRow) {
 	if t != nil && row.Owner.Type <= graph.MaxTypeID {
-		_ = codec.AddMetrics(&t.counted, row.Owner.Type, row.Value) // The scan reports a malformed row.
+		_, _ = codec.AddMetrics(&t.counted, row.Owner.Type, row.Value, t.now) // The scan reports a malformed row.
 	}
 }
 

@@ -209,7 +209,9 @@ func awaitTotals(n *storetest.Node, step string, want map[string]int64) {
 	})
 }
 
-func totalsCheckpointKey(shard uint32) []byte { return codec.RankingCheckpointKey(shard, "") }
+func totalsCheckpointKey(shard uint32) []byte {
+	return codec.RankingCheckpointKey(shard, codec.TotalsKey)
+}
 
 // stop closes the node, and returns the checkpoint of each shard.
 func (m *totalsModel) stop() map[uint32]codec.TotalsCheckpoint {

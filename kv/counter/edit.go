@@ -136,8 +136,15 @@ func (s *State) Edit(e Edit, now int64) (EditResult, error) {
 		return EditResult{}, err
 	}
 
+	old := row.at(e.Field, now)
+	if stored := row.get(e.Field); stored.Exists && !old.Exists {
+		if err := s.onExpired(e.Row, e.Field, stored.Value); err != nil {
+			return EditResult{}, err
+		}
+	}
+
 	// Only the buffered row changes. WriteBatch stores it once, however many edits it has had.
-	res, next := e.Evaluate(row.at(e.Field, now), now)
+	res, next := e.Evaluate(old, now)
 	if !next.Exists {
 		s.remove(row, e.Ref) // This also removes a counter that has expired.
 	} else if res.Changed {

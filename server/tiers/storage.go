@@ -107,11 +107,7 @@ func countsOf(x *graph.Fill) cache.Counts {
 	}
 
 	for _, m := range x.Metrics {
-		f := cache.Absent
-		if m.Exists {
-			f = cache.FieldOf(m.Value)
-		}
-		set(cache.MetricField(m.Counter.Metric), f)
+		set(cache.MetricField(m.Counter.Metric), cache.FieldOfMetric(m.Value, m.Exists, m.ExpireAt))
 	}
 
 	var labels []cache.LabelCount

@@ -43,8 +43,8 @@ func HoldsCounters(key []byte) bool {
 	return isPeriods || IsCounterKey(key)
 }
 
-// AppendCounters appends the counters of a row that exist at the given time. Only a free-form counter can expire.
-// HoldsCounters must be true for key. It omits periods if the schema has another calendar for their metric.
+// AppendCounters appends the counters of a row that exist at the given time. HoldsCounters must be true for key.
+// It omits periods if the schema has another calendar for their metric.
 func AppendCounters(
 	counters []graph.CounterValue, s *graph.Schema, key, value []byte, now int64,
 ) ([]graph.CounterValue, error) {
@@ -80,17 +80,23 @@ func AppendCounters(
 	return counters, nil
 }
 
-// AddMetrics adds the metrics in the row of a vertex of type t to totals.
-func AddMetrics(totals *graph.Totals, t graph.VertexType, value []byte) error {
+// AddMetrics adds the metrics in the row of a vertex of type t to totals, except those that have expired by now. It
+// returns the time at which the first of the added ones expires, or counter.Never.
+func AddMetrics(totals *graph.Totals, t graph.VertexType, value []byte, now int64) (validUntil int64, _ error) {
 	row, err := counter.ParseRow(value)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
+	validUntil = counter.Never
 	for field := range uint16(row.Fields()) {
-		totals.Replace(graph.MetricTotal(t, graph.Metric(field+1)), 0, row.Get(field, 0).Value) // Metrics never expire.
+		c := row.Get(field, now)
+		totals.Replace(graph.MetricTotal(t, graph.Metric(field+1)), 0, c.Value)
+		if c.ExpireAt != 0 {
+			validUntil = min(validUntil, c.ExpireAt)
+		}
 	}
-	return nil
+	return validUntil, nil
 }
 
 const counterIsKey = 1

@@ -39,5 +39,5 @@
 //	free-form counter  slot [2] | 0xFFFF | key
 //	shard-local row    0xFFF0 | shard [4] | family [1] | suffix (see LocalPrefix)
 //	catalog row        0xFFF1 | see package catalog
-//	ranking checkpoint 0xFFF2 | shard [4] | key of the ranking, empty for the totals (not replicated)
+//	ranking checkpoint 0xFFF2 | shard [4] | key of the ranking, or TotalsKey (not replicated)
 package codec

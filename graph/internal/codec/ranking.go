@@ -44,8 +44,11 @@ func DecodeRankingCheckpoint(row []byte) (RankingCheckpoint, error) {
 	return decodeRow[RankingCheckpoint](rankingVersion, row)
 }
 
-// TotalsCheckpoint holds the totals of each slot of a shard at one position of its change log. It is stored as
-// the checkpoint of a ranking with an empty key.
+// TotalsKey takes the place of a ranking's key in the key of a TotalsCheckpoint. A checkpoint under the empty key may
+// include metrics that have expired, so it is not used.
+const TotalsKey = "\x00totals"
+
+// TotalsCheckpoint holds the totals of each slot of a shard at one position of its change log.
 type TotalsCheckpoint struct {
 	Position graph.Position
 	Timeline timeline.ID // of Position

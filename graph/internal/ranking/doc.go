@@ -43,6 +43,11 @@
 // Such a window loses a whole period at once, so all of its slots may need a scan. Shortly before that, a copy of the
 // index therefore starts to rank the next window. It replaces the index when the window advances.
 //
+// # Metrics that expire
+//
+// No write can give a metric an expiry, but a store can have such metrics from earlier builds. The change log does not
+// record the moment at which they expire. An index therefore counts its vertices again once one of them has expired.
+//
 // # Avoiding scans
 //
 // All slots are scanned when a ranking is added, and after a restore or a bulk load. If the change log
@@ -58,7 +63,8 @@
 //
 //   - on a new replica,
 //   - if the change log has a gap, as after a restore, a bulk load or a recovery,
-//   - if the position belongs to a timeline that the shard has lost, and
+//   - if the position belongs to a timeline that the shard has lost,
+//   - once one of its metrics has expired, or after a restart or a split if one is going to, and
 //   - after the repair of one of its Out lists, because the record does not say how the length has changed.
 //
 // The edge counts in the shard's own state cannot replace these totals, because a split does not divide them, and a

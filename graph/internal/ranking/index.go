@@ -147,7 +147,7 @@ func (x *index) evict(src source, s *slot) error {
 	return nil
 }
 
-// timePassed makes the bounds valid after the window has advanced.
+// timePassed makes the bounds valid after the window has advanced or a metric has expired.
 func (x *index) timePassed() {
 	for i := range x.slots {
 		s := &x.slots[i]

@@ -1,8 +1,10 @@
 package ranking
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,10 +13,45 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // slotTotals keeps the totals of one shard's slots up to date. The zero value knows no slot.
-type slotTotals codec.TotalsCheckpoint
+type slotTotals struct {
+	codec.TotalsCheckpoint
+	// validUntil holds the time at which the first metric of a slot expires. Most slots have no such metric.
+	validUntil map[graph.Slot]int64
+}
+
+// expireBy makes a slot unknown at the given time.
+func (t *slotTotals) expireBy(slot graph.Slot, at int64) {
+	if t.validUntil == nil {
+		t.validUntil = map[graph.Slot]int64{}
+	}
+	t.validUntil[slot] = min(at, cmp.Or(t.validUntil[slot], counter.Never))
+}
+
+// forgetExpired makes the slots unknown in which a metric has expired by the given time.
+func (t *slotTotals) forgetExpired(now int64) {
+	for slot, at := range t.validUntil { // any order: the slots are independent
+		if at > now {
+			continue
+		}
+
+		delete(t.validUntil, slot)
+		if i := int(slot - t.First); i < len(t.Slots) {
+			t.Slots[i] = codec.SlotTotals{}
+		}
+	}
+}
+
+// checkpoint returns the totals that stay valid without validUntil.
+func (t *slotTotals) checkpoint() codec.TotalsCheckpoint {
+	lasting := slotTotals{TotalsCheckpoint: t.TotalsCheckpoint, validUntil: maps.Clone(t.validUntil)}
+	lasting.Slots = slices.Clone(t.Slots)
+	lasting.forgetExpired(counter.Never)
+	return lasting.TotalsCheckpoint
+}
 
 // advance brings the totals to the position of a view. The slots that the change log cannot update become unknown.
 // onSplit receives the slots that a split has moved to a new shard.
@@ -62,6 +99,8 @@ func (t *slotTotals) advance(
 		t.Slots = make([]codec.SlotTotals, size)
 		t.moveTo(v, v.Position)
 	}
+
+	t.forgetExpired(v.Now)
 	return nil
 }
 
@@ -77,7 +116,7 @@ func (t *slotTotals) split(v *view.View, rec *codec.Record) codec.TotalsCheckpoi
 		Position: rec.Position,
 		Timeline: v.History.At(uint64(rec.Position)),
 		First:    rec.SplitSlot(),
-		Slots:    slices.Clone(t.Slots[kept:]),
+		Slots:    t.checkpoint().Slots[kept:],
 	}
 	t.Slots = slices.Clone(t.Slots[:kept])
 	return moved
@@ -101,6 +140,9 @@ func (t *slotTotals) apply(rec *codec.Record) {
 		s.Totals.Replace(graph.EdgeTotal(rec.List.Type), 1, 0)
 	case codec.RecCounter: // Delta may have wrapped around, but the former value is still exact.
 		s.Totals.Replace(graph.MetricTotal(rec.List.Vertex.Type, rec.Metric), rec.Value-rec.Delta, rec.Value)
+		if rec.ExpireAt != 0 {
+			t.expireBy(t.First+graph.Slot(i), rec.ExpireAt)
+		}
 	case codec.RecSync, codec.RecRepaired:
 		*s = codec.SlotTotals{}
 	}
@@ -131,7 +173,7 @@ func (t *slotTotals) scan(ctx context.Context, v *view.View, deadline time.Time)
 			continue
 		}
 
-		totals, err := scanTotals(ctx, v, it, t.First+graph.Slot(i))
+		totals, err := t.scanSlot(ctx, v, it, t.First+graph.Slot(i))
 		if replaced := v.Validate(); replaced != nil {
 			return replaced
 		}
@@ -147,8 +189,10 @@ func (t *slotTotals) scan(ctx context.Context, v *view.View, deadline time.Time)
 	return nil
 }
 
-func scanTotals(ctx context.Context, v *view.View, it kv.Iterator, slot graph.Slot) (totals graph.Totals, _ error) {
-	add := func() error { return addToTotals(&totals, v, it) }
+func (t *slotTotals) scanSlot(
+	ctx context.Context, v *view.View, it kv.Iterator, slot graph.Slot,
+) (totals graph.Totals, _ error) {
+	add := func() error { return t.addRow(&totals, v, it) }
 	for _, def := range v.Schema.VertexTypes() {
 		if err := scanRows(ctx, it, codec.VertexTypeSpan(slot, def.ID), add); err != nil {
 			return nil, err
@@ -157,8 +201,8 @@ func scanTotals(ctx context.Context, v *view.View, it kv.Iterator, slot graph.Sl
 	return totals, nil
 }
 
-// addToTotals adds the iterator's row to the totals, if it is a row of metrics or the head of a visible Out list.
-func addToTotals(totals *graph.Totals, v *view.View, it kv.Iterator) error {
+// addRow adds the iterator's row to the totals, if it is a row of metrics or the head of a visible Out list.
+func (t *slotTotals) addRow(totals *graph.Totals, v *view.View, it kv.Iterator) error {
 	l, _, isList := codec.ParseListKey(it.Key())
 	isCounted := isList && l.Dir == graph.Out && !v.Load.Hides(l.Type)
 	owner, hasMetrics := codec.ParseMetricsKey(it.Key())
@@ -171,7 +215,11 @@ func addToTotals(totals *graph.Totals, v *view.View, it kv.Iterator) error {
 		return err
 	}
 	if hasMetrics {
-		return codec.AddMetrics(totals, owner.Type, value)
+		validUntil, err := codec.AddMetrics(totals, owner.Type, value, v.Now)
+		if err == nil && validUntil != counter.Never {
+			t.expireBy(graph.SlotOf(owner), validUntil)
+		}
+		return err
 	}
 
 	count, err := edgelist.DecodeCount(value)

@@ -9,7 +9,8 @@ import (
 )
 
 func knownTotals() *slotTotals {
-	t := &slotTotals{Slots: make([]codec.SlotTotals, graph.NumSlots)}
+	t := new(slotTotals)
+	t.Slots = make([]codec.SlotTotals, graph.NumSlots)
 	for i := range t.Slots {
 		t.Slots[i].Known = true
 	}

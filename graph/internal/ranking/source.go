@@ -22,7 +22,20 @@ type viewSource struct {
 	// rows covers the whole shard. All scans of an update share it, because most slots of a small shard are
 	// empty, and a new iterator would open the same table files for each of them.
 	rows kv.Iterator
+	// expiry observes each metric that is counted.
+	expiry *nextExpiry
 }
+
+// nextExpiry is the earliest time at which one of some metrics expires, or 0 for never.
+type nextExpiry int64
+
+func (e *nextExpiry) observe(c counter.Counter) {
+	if c.ExpireAt != 0 && !e.hasPassed(c.ExpireAt) {
+		*e = nextExpiry(c.ExpireAt)
+	}
+}
+
+func (e *nextExpiry) hasPassed(now int64) bool { return *e != 0 && int64(*e) <= now }
 
 // omits reports whether a vertex is hidden or is being deleted. Its count is then 0, whatever its rows hold.
 func (s viewSource) omits(id uint64) (bool, error) {
@@ -45,6 +58,7 @@ func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 	}
 	if s.def.Metric != 0 {
 		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
+		s.expiry.observe(c)
 		return graph.Score{Sum: c.Value}, err
 	}
 
@@ -193,7 +207,9 @@ func (s viewSource) countRow(it kv.Iterator) (graph.Score, error) {
 
 	if !isList {
 		row, err := counter.ParseRow(value)
-		return graph.Score{Sum: row.Get(uint16(s.def.Metric)-1, s.view.Now).Value}, err
+		c := row.Get(uint16(s.def.Metric)-1, s.view.Now)
+		s.expiry.observe(c)
+		return graph.Score{Sum: c.Value}, err
 	}
 
 	head, err := edgelist.DecodePage(value)

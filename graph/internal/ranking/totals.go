@@ -13,7 +13,7 @@ import (
 )
 
 // totalsKey is the key of the tracker that holds a shard's totals. No ranking has it.
-const totalsKey = ""
+const totalsKey = codec.TotalsKey
 
 // ReadTotals is like Read for the totals. The caller must not modify them.
 func (s *Service) ReadTotals(q graph.TotalsQuery) (graph.Totals, error) {
@@ -65,7 +65,7 @@ func (s *Service) Recount(shard uint32) {
 }
 
 func (s *Service) adoptTotals(shard uint32, c codec.TotalsCheckpoint) {
-	s.tracker(shard, totalsKey).totals = slotTotals(c)
+	s.tracker(shard, totalsKey).totals = slotTotals{TotalsCheckpoint: c}
 }
 
 // updateTotals updates the totals of one replica, and reports whether a reader waits for more scans. Many clusters

@@ -24,6 +24,7 @@ type tracker struct {
 
 	index
 	codec.RankingPosition
+	expiry   nextExpiry // of the metrics that index has counted
 	next     *tracker   // ranks the next window of a metric, or is nil
 	totals   slotTotals // used instead of index if the key is totalsKey
 	failing  bool       // the last update of totals has failed
@@ -92,7 +93,13 @@ func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSpli
 	}
 	t.Since = since
 
+	if t.expiry.hasPassed(v.Now) {
+		t.expiry = 0
+		t.timePassed()
+	}
+
 	src.since = since
+	src.expiry = &t.expiry
 	if ps := def.Periods; ps != nil {
 		src.periods = graph.PeriodRange{Since: ps.PeriodOf(since), Until: ps.Stored(max(now, v.Now)).Until}
 		if !ps.Keeps(src.periods.Since, v.Now) {
@@ -136,7 +143,7 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 	switch def := src.def; {
 	case c.Kind == graph.SlotsMoved:
 		if n := int(c.Slot) - int(t.first); n < len(t.slots) {
-			child := &tracker{first: c.Slot, slots: slices.Clone(t.slots[n:])}
+			child := &tracker{first: c.Slot, slots: slices.Clone(t.slots[n:]), expiry: t.expiry}
 			child.RankingPosition = t.RankingPosition
 			child.Position = c.Position
 			t.slots = slices.Clone(t.slots[:n])
@@ -209,7 +216,7 @@ func maxGain(def *graph.RankingDef, c *graph.Change, since int64) (gain int64) {
 // advance before they are used.
 func (t *tracker) checkpoint() []byte {
 	if t.totals.Slots != nil {
-		return codec.TotalsCheckpoint(t.totals).Encode()
+		return t.totals.checkpoint().Encode()
 	}
 	if !t.sorted {
 		return nil
@@ -242,7 +249,7 @@ func (t *tracker) checkpoint() []byte {
 func restoreTracker(row []byte) *tracker {
 	t := &tracker{saved: slices.Clone(row)}
 	if c, err := codec.DecodeTotalsCheckpoint(row); err == nil {
-		t.totals = slotTotals(c)
+		t.totals = slotTotals{TotalsCheckpoint: c}
 	}
 	if c, err := codec.DecodeRankingCheckpoint(row); err == nil {
 		t.RankingPosition = c.RankingPosition

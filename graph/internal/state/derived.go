@@ -199,8 +199,8 @@ func (dc *derivedCounters) amountsOf(s summand) (amounts []graph.PeriodValue, er
 		}
 	}
 
-	total, err := dc.counters.state.Get(dc.counters.ref(&c), dc.meta.clock.Now)
-	return append(amounts, graph.PeriodValue{Value: total.Value}), err
+	total, err := dc.counters.summedValue(c)
+	return append(amounts, graph.PeriodValue{Value: total}), err
 }
 
 // periodChanged is like amountChanged for a period of s. It does nothing unless the counter keeps that period.

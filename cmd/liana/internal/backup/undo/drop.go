@@ -252,6 +252,10 @@ func (p *pass) recoverDroppedCounters(ctx context.Context) error {
 		if !ok || def.Derived || !p.incident.schema.MetricDropped(c.Counter.Vertex.Type, def.ID) {
 			return nil
 		}
+		if hasExpired(c.ExpireAt) { // Earlier builds could store a metric with an expiry.
+			return nil
+		}
+
 		v, err := p.droppedValue(c, def)
 		if err != nil {
 			return err
