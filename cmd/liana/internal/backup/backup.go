@@ -170,7 +170,7 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 			for _, id := range removeClusters {
 				action += ", and all backups of cluster " + id
 			}
-			if err := env.Confirm(cmd.Context(), action); err != nil {
+			if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 				return err
 			}
 			repo, err := openRepository(cmd, env, args[0], backup.ReadWrite)

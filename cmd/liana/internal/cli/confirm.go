@@ -19,11 +19,6 @@ func (env *Env) Asks() bool {
 	return !env.Yes && IsTerminal(env.Stdin)
 }
 
-// Confirm is like RequireConfirmation.
-func (env *Env) Confirm(ctx context.Context, action string) error {
-	return env.RequireConfirmation(ctx, action)
-}
-
 // RequireConfirmation returns an error unless the user consents to an action, such as "delete user:42". The consent
 // is either --yes or the answer to a question on the terminal, so a script without that flag fails.
 func (env *Env) RequireConfirmation(ctx context.Context, action string) error {

@@ -96,7 +96,7 @@ func confirmSchemaChange(ctx context.Context, env *cli.Env, req *lianav1.PutSche
 	}
 	env.Logf("warning: %s", plan.GetConfirmationReason())
 	action := "apply this schema, which may delete data, to the cluster at " + env.Conn.Addr
-	if err := env.Confirm(ctx, action); err != nil {
+	if err := env.RequireConfirmation(ctx, action); err != nil {
 		return err
 	}
 
