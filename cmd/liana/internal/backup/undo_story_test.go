@@ -312,7 +312,7 @@ func (a *likingApp) awaitMySQL() {
 // note, a script that deletes 1,000 users, and the loss of all nodes.
 func TestUndoAMistake(t *testing.T) {
 	app := &likingApp{t: t, mysql: mysqltest.Start(t), rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
-	nodes := clitest.StartThreeNodes(t)
+	nodes := clitest.StartThreeNodes(t, "--insecure") // The nodes have API keys, but no TLS.
 	first := nodes[0]
 	addrs := nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr
 	location := t.TempDir()
