@@ -15,6 +15,8 @@
 // The generator's node has a clock that starts in 2020, and so do the nodes that read a fixture. Nothing
 // in a fixture expires as real time passes.
 //
+// The directory relaxed has data that was valid when it was stored, and that today's rules refuse as input.
+//
 // A released fixture never changes. docs/development.md#change-a-format explains when to add one:
 //
 //	go test ./graph/compat -run TestFixturesStayReadable -generate 0.2
