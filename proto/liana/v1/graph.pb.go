@@ -520,7 +520,11 @@ type DeleteEdgeRequest struct {
 	// Up to 4 conditions, which must all hold.
 	Conditions []*Condition `protobuf:"bytes,12,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// See AddEdgeRequest.allow_old.
-	AllowOld      bool `protobuf:"varint,13,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	AllowOld bool `protobuf:"varint,13,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	// The time of the edge that the caller has passed to a client library, which may be an event or the
+	// result of a read. For a type with `conflicts.by_time`, it is the default of `time`, and may be of any
+	// age. Other types apply their writes in the order of arrival, so it does not affect them.
+	EdgeTime      int64 `protobuf:"varint,14,opt,name=edge_time,json=edgeTime,proto3" json:"edge_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,6 +648,13 @@ func (x *DeleteEdgeRequest) GetAllowOld() bool {
 		return x.AllowOld
 	}
 	return false
+}
+
+func (x *DeleteEdgeRequest) GetEdgeTime() int64 {
+	if x != nil {
+		return x.EdgeTime
+	}
+	return 0
 }
 
 type DeleteEdgeResponse struct {
@@ -1166,7 +1177,9 @@ type Mutation struct {
 	// Up to 4 conditions, which must all hold.
 	Conditions []*Condition `protobuf:"bytes,12,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// See UpdateEdgeRequest.update_mask. Must be empty unless op is UPDATE.
-	UpdateMask    []EdgeField `protobuf:"varint,14,rep,packed,name=update_mask,json=updateMask,proto3,enum=liana.v1.EdgeField" json:"update_mask,omitempty"`
+	UpdateMask []EdgeField `protobuf:"varint,14,rep,packed,name=update_mask,json=updateMask,proto3,enum=liana.v1.EdgeField" json:"update_mask,omitempty"`
+	// See DeleteEdgeRequest.edge_time. Must be 0 unless op is DELETE.
+	EdgeTime      int64 `protobuf:"varint,15,opt,name=edge_time,json=edgeTime,proto3" json:"edge_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1290,6 +1303,13 @@ func (x *Mutation) GetUpdateMask() []EdgeField {
 		return x.UpdateMask
 	}
 	return nil
+}
+
+func (x *Mutation) GetEdgeTime() int64 {
+	if x != nil {
+		return x.EdgeTime
+	}
+	return 0
 }
 
 type MutateEdgesRequest struct {
@@ -3797,7 +3817,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x04hint\x18\x05 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
 	"\x0eprevious_label\x18\x06 \x01(\tR\rpreviousLabel\x12+\n" +
 	"\x05quota\x18\a \x01(\v2\x15.liana.v1.QuotaStatusR\x05quotaB\b\n" +
-	"\x06_count\"\xb5\x03\n" +
+	"\x06_count\"\xd2\x03\n" +
 	"\x11DeleteEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -3815,7 +3835,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"conditions\x18\f \x03(\v2\x13.liana.v1.ConditionR\n" +
 	"conditions\x12\x1b\n" +
-	"\tallow_old\x18\r \x01(\bR\ballowOld\"\xb9\x01\n" +
+	"\tallow_old\x18\r \x01(\bR\ballowOld\x12\x1b\n" +
+	"\tedge_time\x18\x0e \x01(\x03R\bedgeTime\"\xb9\x01\n" +
 	"\x12DeleteEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
@@ -3864,7 +3885,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
 	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabel\x12+\n" +
 	"\x05quota\x18\x06 \x01(\v2\x15.liana.v1.QuotaStatusR\x05quotaB\b\n" +
-	"\x06_count\"\x86\x04\n" +
+	"\x06_count\"\xa3\x04\n" +
 	"\bMutation\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.liana.v1.MutationOpR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x15\n" +
@@ -3884,7 +3905,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"conditions\x18\f \x03(\v2\x13.liana.v1.ConditionR\n" +
 	"conditions\x124\n" +
 	"\vupdate_mask\x18\x0e \x03(\x0e2\x13.liana.v1.EdgeFieldR\n" +
-	"updateMask\x1a=\n" +
+	"updateMask\x12\x1b\n" +
+	"\tedge_time\x18\x0f \x01(\x03R\bedgeTime\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x02\n" +

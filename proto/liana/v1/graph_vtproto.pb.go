@@ -275,6 +275,11 @@ func (m *DeleteEdgeRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.EdgeTime != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.EdgeTime))
+		i--
+		dAtA[i] = 0x70
+	}
 	if m.AllowOld {
 		i--
 		if m.AllowOld {
@@ -884,6 +889,11 @@ func (m *Mutation) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.EdgeTime != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.EdgeTime))
+		i--
+		dAtA[i] = 0x78
 	}
 	if len(m.UpdateMask) > 0 {
 		var pksize2 int
@@ -3644,6 +3654,9 @@ func (m *DeleteEdgeRequest) SizeVT() (n int) {
 	if m.AllowOld {
 		n += 2
 	}
+	if m.EdgeTime != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.EdgeTime))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -3894,6 +3907,9 @@ func (m *Mutation) SizeVT() (n int) {
 			l += protohelpers.SizeOfVarint(uint64(e))
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
+	}
+	if m.EdgeTime != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.EdgeTime))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -5868,6 +5884,25 @@ func (m *DeleteEdgeRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AllowOld = bool(v != 0)
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field EdgeTime", wireType)
+			}
+			m.EdgeTime = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.EdgeTime |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -7707,6 +7742,25 @@ func (m *Mutation) UnmarshalVT(dAtA []byte) error {
 				}
 			} else {
 				return fmt.Errorf("proto: wrong wireType = %d for field UpdateMask", wireType)
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field EdgeTime", wireType)
+			}
+			m.EdgeTime = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.EdgeTime |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
 			}
 		default:
 			iNdEx = preIndex

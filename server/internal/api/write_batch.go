@@ -195,7 +195,7 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 		return graph.Invalidf("expire_at", "0 with DELETE", "use UPDATE to make an edge expire")
 	}
 
-	if err := checkDeleteTime(def, out); err != nil {
+	if err := resolveDeleteTime(def, out, m.GetEdgeTime()); err != nil {
 		return err
 	}
 

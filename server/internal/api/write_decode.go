@@ -45,6 +45,7 @@ type unresolvedMutation struct {
 	edgeType   string
 	src, dst   *pb.Vertex
 	conditions []*pb.Condition
+	edgeTime   int64 // see DeleteEdgeRequest.edge_time
 }
 
 // decodeEdgeWait returns what the write waits for before it responds.
@@ -80,13 +81,17 @@ func decodeEdgeWrite(req edgeWriteRequest) (unresolvedMutation, error) {
 		return unresolvedMutation{}, requestFields(m.Op).rename(err)
 	}
 
-	return unresolvedMutation{
+	r := unresolvedMutation{
 		partial:    m,
 		edgeType:   edge.GetType(),
 		src:        edge.GetSrc(),
 		dst:        edge.GetDst(),
 		conditions: req.GetConditions(),
-	}, nil
+	}
+	if req, ok := req.(*pb.DeleteEdgeRequest); ok {
+		r.edgeTime = req.GetEdgeTime()
+	}
+	return r, nil
 }
 
 // decodeOperation returns a mutation with the fields that differ between the kinds of request, and the
@@ -149,7 +154,7 @@ func (r *unresolvedMutation) decodeNames(sc schemaCodec) (*graph.EdgeTypeDef, gr
 	m.Src = src
 	m.Dst = dst
 
-	if err := checkDeleteTime(def, &m); err != nil {
+	if err := resolveDeleteTime(def, &m, r.edgeTime); err != nil {
 		return nil, graph.Mutation{}, err
 	}
 	if m.Conditions, err = sc.decodeConditions(def, r.conditions); err != nil {
@@ -186,11 +191,20 @@ func encodeQuotaStatus(s graph.QuotaStatus) *pb.QuotaStatus {
 	return &pb.QuotaStatus{Remaining: s.Remaining, ResetAt: s.ResetAt}
 }
 
-// checkDeleteTime rejects a delete whose time would be ignored.
-func checkDeleteTime(def *graph.EdgeTypeDef, m *graph.Mutation) error {
-	if m.Op == graph.OpDelete && m.Time != 0 && def.ConflictWindow == 0 {
+// resolveDeleteTime rejects a time that would be ignored. If the type resolves conflicts by time, it gives a delete
+// without a time that of the caller's edge.
+func resolveDeleteTime(def *graph.EdgeTypeDef, m *graph.Mutation, edgeTime int64) error {
+	switch isDelete := m.Op == graph.OpDelete; {
+	case !isDelete && edgeTime != 0:
+		return graph.Invalidf("edge_time", "0 unless op is DELETE", "set the field time instead")
+	case isDelete && m.Time != 0 && def.ConflictWindow == 0:
 		return graph.Invalidf("time", "0 with DELETE", "DELETE removes the edge regardless of its time; "+
 			"omit the time, or declare conflicts.by_time for edge type %q", def.Name)
+	case m.Time == 0 && edgeTime != 0 && def.ConflictWindow > 0:
+		// An edge that the caller has read can be older than the window. Unlike an add, a delete of any age is
+		// safe, because it needs no tombstone to tell whether it wins.
+		m.Time = edgeTime
+		m.AllowOld = true
 	}
 	return nil
 }
