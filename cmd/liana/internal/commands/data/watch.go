@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,7 +49,8 @@ all changes since it started. Applying the lines in order produces an exact copy
 If a consumer crashes, lines that are still in its pipe are lost. To handle this, use --print-tokens.
 Each {"resume_token": ...} line covers all lines before it. Store the latest token with your
 data, and restart with --resume-token. If the consumer crashed before it stored a token, discard its
-data and start again.`,
+data and start again. Those lines also have a consistency token, with which a read (--token)
+sees the effects of all printed changes.`,
 		Example: `  liana watch
   liana watch --edge-type like --vertex note:7
   liana watch --start snapshot --progress-file likes.token --edge-type like -o json > likes.jsonl
@@ -177,6 +179,7 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 		return err
 	}
 
+	readToken := ""
 	for {
 		m, err := stream.Recv()
 		if flags.untilCaughtUp && errors.Is(err, io.EOF) {
@@ -186,6 +189,7 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 			return err
 		}
 
+		readToken = cmp.Or(m.GetToken(), readToken)
 		for _, change := range m.GetChanges() {
 			if err := printChange(env, change); err != nil {
 				return err
@@ -195,7 +199,7 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 		if m.GetResumeToken() == "" {
 			continue
 		}
-		if err := commitToken(env, flags, m.GetResumeToken()); err != nil {
+		if err := commitToken(env, flags, m.GetResumeToken(), readToken); err != nil {
 			return err
 		}
 	}
@@ -224,13 +228,13 @@ func takeSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags, request 
 	if err := printSnapshot(ctx, env, request); err != nil {
 		return err
 	}
-	return commitToken(env, flags, request.ResumeToken)
+	return commitToken(env, flags, request.ResumeToken, m.GetToken())
 }
 
-// commitToken records that all changes up to token have been printed.
-func commitToken(env *cli.Env, flags *watchFlags, token string) error {
+// commitToken records that all changes up to token have been printed. readToken is the watch's consistency token.
+func commitToken(env *cli.Env, flags *watchFlags, token, readToken string) error {
 	if flags.printTokens {
-		if _, err := fmt.Fprintf(env.Stdout, "{\"resume_token\":%q}\n", token); err != nil {
+		if _, err := fmt.Fprintf(env.Stdout, "{\"resume_token\":%q,\"token\":%q}\n", token, readToken); err != nil {
 			return err
 		}
 	}
