@@ -44,8 +44,8 @@ func serveFakeNode(a actor, n pb.GraphServer) (addr string) {
 	return addr
 }
 
-// serveAnnouncingNode is like serveFakeNode, but also returns the multiplexer. It serves the Counters service too
-// if n implements it.
+// serveAnnouncingNode is like serveFakeNode, but also returns the multiplexer. It serves the services Counters and
+// Changes too if n implements them.
 func serveAnnouncingNode(a actor, n pb.GraphServer) (addr string, mux *callmux.Server) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	a.check(err)
@@ -55,6 +55,9 @@ func serveAnnouncingNode(a actor, n pb.GraphServer) (addr string, mux *callmux.S
 	if counters, ok := n.(pb.CountersServer); ok {
 		pb.RegisterCountersServer(server, counters)
 		pb.RegisterCountersServer(mux, counters)
+	}
+	if changes, ok := n.(pb.ChangesServer); ok {
+		pb.RegisterChangesServer(server, changes)
 	}
 	pb.RegisterMultiplexerServer(server, mux)
 	healthpb.RegisterHealthServer(server, health.NewServer())

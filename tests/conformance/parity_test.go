@@ -107,7 +107,7 @@ func testFields(sc *scenario) {
 				continue
 			}
 			for _, method := range methods { // A linearizable read has no staleness limit.
-				a.call(request{Op: "exercise", Method: method, MaxStalenessMillis: new(int64(1000))})
+				a.resume("earlier").call(request{Op: "exercise", Method: method, MaxStalenessMillis: new(int64(1000))})
 			}
 			affectsResult := exercise(a.linearizable(), r, methods)
 			for _, field := range fieldtest.Paths(rpc.Input()) {

@@ -51,6 +51,7 @@ edges:
   - {name: subscribe, from: user, to: tag}
   - {name: pin, from: user, to: note, max_out_degree: 2}
   - {name: react, from: user, to: note, labels: many}
+  - {name: vote, from: user, to: note, conflicts: {by_time: 1h}}
 `
 	for i := range drivertest.Names() {
 		text += fmt.Sprintf("  - {name: watched%d, from: user, to: note}\n", i)
@@ -72,6 +73,8 @@ func TestClients(t *testing.T) {
 	t.Run("Local", func(t *testing.T) {
 		s.run(t, "MethodNames", testMethodNames)
 		s.run(t, "Fields", testFields)
+		s.run(t, "SessionTokens", testSessionTokens)
+		s.run(t, "WatchToken", testWatchToken)
 		s.run(t, "MaxStaleness", testMaxStaleness)
 		s.run(t, "SlidingWindow", testSlidingWindow)
 		s.run(t, "JobOfList", testJobOfList)
@@ -107,6 +110,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "Watch", testWatch)
 		s.run(t, "Quotas", testQuotas)
 		s.run(t, "PartialUpdates", testPartialUpdates)
+		s.run(t, "LateEvents", testLateEvents)
 		s.run(t, "Jobs", testJobs)
 		s.run(t, "AnonymousFeed", testAnonymousFeed)
 		s.run(t, "Periods", testPeriods)
@@ -153,6 +157,8 @@ func TestGoClientHasEveryField(t *testing.T) {
 	s.run(t, "Fields", testFields)
 	s.run(t, "MaxStaleness", testMaxStaleness)
 	s.run(t, "SlidingWindow", testSlidingWindow)
+	s.run(t, "SessionTokens", testSessionTokens)
+	s.run(t, "WatchToken", testWatchToken)
 }
 
 type suite struct {

@@ -165,11 +165,11 @@ func callForSet(vertices []Vertex, call func(*pb.VertexBatch) (*pb.VertexJob, er
 // list.Since on, and before list.Until, which defaults to the time of the call. The list must have no other filter.
 // It fails with ErrVertexBusy if the vertex has a different job. See WaitForClear.
 func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
-	// The server would take the Unix epoch for the default, and delete the whole list.
-	isEpoch := func(t time.Time) bool { return !t.IsZero() && t.UnixMicro() == 0 }
-	if list.NeighborType != "" || list.Label != "" || isEpoch(list.Since) || isEpoch(list.Until) {
-		return Job{}, fmt.Errorf("liana: %w: ClearEdges supports only the filters Since and Until, "+
-			"with times after the Unix epoch", ErrInvalid)
+	if list.NeighborType != "" || list.Label != "" {
+		return Job{}, fmt.Errorf("liana: %w: ClearEdges supports only the filters Since and Until", ErrInvalid)
+	}
+	if err := rejectEpoch(list.Since, list.Until); err != nil {
+		return Job{}, err
 	}
 
 	job, err := c.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{

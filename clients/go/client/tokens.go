@@ -52,6 +52,17 @@ func (l *tokenList) replace(sent uint64, received string) {
 	if received == "" || received == l.joined {
 		return // Reads often return the token that they were sent.
 	}
+	l.replaceLocked(sent, received)
+}
+
+// add records the token of a watch. Even if the list has it already, no call that is in flight can then replace it.
+func (l *tokenList) add(token string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.replaceLocked(0, token)
+}
+
+func (l *tokenList) replaceLocked(sent uint64, received string) {
 	l.version++
 	l.entries = slices.DeleteFunc(l.entries, func(e tokenEntry) bool { return e.token == received })
 	l.entries = append(l.entries, tokenEntry{l.version, received})

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -227,6 +228,17 @@ func toMicros(t time.Time) int64 {
 		return 0
 	}
 	return t.UnixMicro()
+}
+
+// rejectEpoch fails if a time is the Unix epoch, which the server would take for an absent time.
+func rejectEpoch(times ...time.Time) error {
+	for _, t := range times {
+		if t.UnixMicro() == 0 {
+			return fmt.Errorf("liana: %w: a time must not be the Unix epoch; use the zero Time for the default",
+				ErrInvalid)
+		}
+	}
+	return nil
 }
 
 func fromMicros(micros int64) time.Time {

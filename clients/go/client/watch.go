@@ -112,6 +112,8 @@ type ChangeBatch struct {
 	Changes []Change
 	// ResumeToken is safe to store once Changes has been processed.
 	ResumeToken string
+	// Token is a consistency token. A session that starts from it, in any process, reads the effects of Changes.
+	Token string
 }
 
 // Watch iterates over committed changes. Delivery is at least once, and changes with the same source
@@ -119,6 +121,9 @@ type ChangeBatch struct {
 // with an error if ctx is done or resuming is impossible, as for ErrChangesTrimmed and ErrWrongCluster.
 // It ends with ErrInvalid if a type in the query is renamed or dropped. The batch that accompanies
 // an error holds the latest resume token.
+//
+// If c is a [Session], its reads include the effects of all changes that the watch has reported. Other reads can
+// miss a change at its destination vertex, even if they are linearizable.
 func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch, error] {
 	req := &pb.WatchRequest{
 		ResumeToken:   q.ResumeToken,
@@ -140,13 +145,19 @@ func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch,
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 
-		token := q.ResumeToken
+		token, readToken := q.ResumeToken, ""
 		stream, err := pb.NewChangesClient(c.conn).Watch(ctx, req)
 		for err == nil {
 			var resp *pb.WatchResponse
 			if resp, err = stream.Recv(); err == nil {
 				token = cmp.Or(resp.ResumeToken, token)
-				if !yield(ChangeBatch{convert(resp.Changes, fromChange), token}, nil) {
+				readToken = cmp.Or(resp.Token, readToken)
+
+				// A read replaces the token with one that covers only the earlier changes, so each batch adds it again.
+				if c.session != nil && len(resp.Changes) > 0 && readToken != "" {
+					c.session.tokens.add(readToken)
+				}
+				if !yield(ChangeBatch{convert(resp.Changes, fromChange), token, readToken}, nil) {
 					return
 				}
 			}

@@ -102,7 +102,7 @@ func AllowOld() WriteOption {
 }
 
 // DeleteAt gives DeleteEdge the time of the event, so that a newer edge survives it. The edge type must
-// declare `conflicts.by_time`. Without this option, a delete has the server's time.
+// declare `conflicts.by_time`. Without this option, a delete has the time of its Edge, or else the server's.
 func DeleteAt(t time.Time) WriteOption {
 	return WriteOption{optionDeleteAt, func(o *writeOptions) { o.deleteAt = t }}
 }
@@ -156,7 +156,12 @@ func AsImport() WriteOption {
 }
 
 // edgeOptions is like applyOptions, but also accepts the options that all writes of one edge support.
-func edgeOptions(opts []WriteOption, supported ...string) (writeOptions, error) {
+// It also checks the times of e.
+func edgeOptions(e Edge, opts []WriteOption, supported ...string) (writeOptions, error) {
+	if err := rejectEpoch(e.Time, e.ExpireAt); err != nil {
+		return writeOptions{}, err
+	}
+
 	all := append(make([]string, 0, 8), optionCount, optionForward, optionIf, optionAllow1970)
 	return applyOptions(opts, append(all, supported...)...)
 }
@@ -177,7 +182,7 @@ func applyOptions(opts []WriteOption, supported ...string) (writeOptions, error)
 		}
 		opt.apply(&o)
 	}
-	return o, nil
+	return o, rejectEpoch(o.deleteAt, o.expireAt, o.time)
 }
 
 // EdgeResult is the result of writing one edge. It is also valid if the error is ErrInversePending.
@@ -225,7 +230,7 @@ func edgeError(err error) (EdgeResult, error) {
 // AddEdge adds an edge. An existing edge does not change, except that with `labels: many` it gains
 // the labels of e. To replace it, use [WithUpsert], which a type with `conflicts.by_time` implies.
 func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := edgeOptions(opts, optionQuota, optionAllowOld, optionUpsert)
+	o, err := edgeOptions(e, opts, optionQuota, optionAllowOld, optionUpsert)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -252,7 +257,7 @@ func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (Edge
 // ToggleEdge atomically deletes an edge if it exists, and adds it otherwise. If e has a label,
 // ToggleEdge removes that label if it is present, and sets it otherwise.
 func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := edgeOptions(opts, optionQuota)
+	o, err := edgeOptions(e, opts, optionQuota)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -279,7 +284,7 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 // To reset a field, name it in [WithUpdateMask]. A type with `conflicts.by_time` rejects updates
 // with ErrInvalid. Use AddEdge for it, which also adds an edge that was deleted earlier.
 func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := edgeOptions(opts, optionMask)
+	o, err := edgeOptions(e, opts, optionMask)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -305,10 +310,10 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 }
 
 // DeleteEdge deletes an edge if it exists. If e has labels, it removes only those, and deletes the edge
-// if no other label remains. It ignores the time, properties and expiry of e, so pass the time of a
-// late event with [DeleteAt].
+// if no other label remains. With `conflicts.by_time`, the time of e is that of the delete, so a newer edge
+// survives it. e may be the result of a read, because its properties and expiry do not select the edge.
 func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := edgeOptions(opts, optionAllowOld, optionDeleteAt)
+	o, err := edgeOptions(e, opts, optionAllowOld, optionDeleteAt)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -322,6 +327,7 @@ func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		ReturnCount: o.count,
 		Labels:      e.Labels,
 		Time:        toMicros(o.deleteAt),
+		EdgeTime:    toMicros(e.Time),
 		Allow1970:   o.allow1970,
 		Conditions:  o.conditions,
 		AllowOld:    o.allowOld,
@@ -352,7 +358,7 @@ type Mutation struct {
 	Quota Quota
 	// If holds up to 4 conditions. See the option [If].
 	If []Condition
-	// DeleteAt is the time of a Delete, which ignores Edge.Time. See the option [DeleteAt].
+	// DeleteAt replaces Edge.Time in a Delete, and other operations reject it. See the option [DeleteAt].
 	DeleteAt time.Time
 	// UpdateMask lists the fields that an Update replaces. The default is those that Edge populates.
 	// See [WithUpdateMask].
@@ -378,13 +384,22 @@ func (m Mutation) proto() *pb.Mutation {
 		Quota:      m.Quota.proto(),
 		Labels:     e.Labels,
 		Conditions: convert(m.If, Condition.proto),
-		Time:       toMicros(m.DeleteAt),
 		UpdateMask: convert(m.UpdateMask, EdgeField.proto),
 	}
-	if m.Op != Delete {
+	if m.Op == Delete {
+		out.Time, out.EdgeTime = toMicros(m.DeleteAt), toMicros(e.Time)
+	} else {
 		out.Time, out.Properties, out.ExpireAt = toMicros(e.Time), e.Properties, toMicros(e.ExpireAt)
 	}
 	return out
+}
+
+// check rejects the fields that the request would lose.
+func (m Mutation) check() error {
+	if m.Op != Delete && !m.DeleteAt.IsZero() {
+		return invalidField("DeleteAt", "zero unless Op is Delete", "applies only to a Delete; set Edge.Time instead")
+	}
+	return rejectEpoch(m.Edge.Time, m.Edge.ExpireAt, m.DeleteAt)
 }
 
 // BatchError reports that some items of a batch failed. The other items were applied, and their
@@ -428,6 +443,11 @@ func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...
 	}
 	if len(mutations) == 0 {
 		return nil, nil
+	}
+	for i, m := range mutations {
+		if err := m.check(); err != nil {
+			return nil, fmt.Errorf("mutations[%d]: %w", i, err)
+		}
 	}
 
 	req := &pb.MutateEdgesRequest{

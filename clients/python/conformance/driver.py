@@ -183,18 +183,21 @@ class Driver:
         src, edge_type, dst, vertex, metric = (r.get(key, "") for key in ("src", "type", "dst", "vertex", "metric"))
         labels, counted, incoming = r.get("labels") or [], r.get("return_count", False), r.get("in", False)
         quota = quota_of(r["quota"]) if r.get("quota") else None
+        time = time_of(r, "time")
 
         result: Any
         match r["op"]:
             case "token":
                 return {"token": c.token}
             case "add":
-                result = await value(c.add_edge(src, edge_type, dst, labels=labels, quota=quota, return_count=counted))
+                result = await value(
+                    c.add_edge(src, edge_type, dst, labels=labels, time=time, quota=quota, return_count=counted)
+                )
                 return with_quota(with_count({"changed": result.changed}, result.count), result.quota)
             case "update":
                 return {"changed": (await value(c.update_edge(src, edge_type, dst, **update_of(r)))).changed}
             case "delete":
-                result = await value(c.delete_edge(src, edge_type, dst, labels=labels, return_count=counted))
+                result = await value(c.delete_edge(src, edge_type, dst, labels=labels, time=time, return_count=counted))
                 return with_count({"changed": result.changed}, result.count)
             case "toggle":
                 result = await value(c.toggle_edge(src, edge_type, dst, quota=quota, return_count=counted))
@@ -273,7 +276,10 @@ class Driver:
         return {"results": [f"{item.vertex} {item.reason}" for item in job.rejected], "failed": failed}
 
     async def mutate(self, c: Any, items: list[Json], as_import: bool) -> Json:
-        mutations = [lianadb.Mutation(m["op"], m["src"], m["type"], m["dst"], **update_of(m)) for m in items]
+        mutations = [
+            lianadb.Mutation(m["op"], m["src"], m["type"], m["dst"], time=time_of(m, "time"), **update_of(m))
+            for m in items
+        ]
         return await self.write_batch(lambda: c.mutate_edges(mutations, as_import=as_import))
 
     async def write_batch(self, write: Callable[[], Any]) -> Json:
@@ -307,7 +313,7 @@ class Driver:
             for change in batch.changes:
                 src, dst = (str(change.edge.src), str(change.edge.dst)) if change.edge else ("", "")
                 fields = {"kind": change.kind.name, "cause": change.cause.name, "src": src, "dst": dst}
-                self.reply(r, {"change": fields})
+                self.reply(r, {"change": fields, "token": batch.token, "resume_token": batch.resume_token})
 
     async def serve(self) -> None:
         """Handles requests until the end of input, and then waits for all of them except watches."""

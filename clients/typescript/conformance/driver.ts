@@ -45,7 +45,7 @@ interface Request {
   vertex_type: string;
   ids?: string[];
   metric: string;
-  mutations?: Pick<Request, "op" | "type" | "src" | "dst" | "properties" | "update_mask">[];
+  mutations?: Pick<Request, "op" | "type" | "src" | "dst" | "time" | "properties" | "update_mask">[];
   delta?: string;
   from_oldest?: boolean;
 }
@@ -159,7 +159,7 @@ async function call(api: liana.Api, r: Request): Promise<object> {
   const timeoutMs = r.timeout_ms || 5000;
   const read = { timeoutMs, linearizable: r.linearizable, maxStalenessMs: r.max_staleness_ms };
   const write = { timeoutMs, returnCount: r.return_count };
-  const edge = { ...parseEdge(r), labels: r.labels, properties: r.properties };
+  const edge = { ...parseEdge(r), labels: r.labels, properties: r.properties, time: parseTime(r.time) };
   const quota = r.quota && { name: r.quota.name, limit: r.quota.limit, periodSeconds: r.quota.period_seconds };
   const list = { vertex: parseVertex(r.vertex), type: r.type, direction: r.in ? "IN" : "OUT", ...read } as const;
   const counter = { vertex: list.vertex, metric: r.metric };
@@ -204,6 +204,7 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       const batch = (r.mutations ?? []).map((m) => ({
         ...parseEdge(m),
         op: m.op.toUpperCase() as liana.Mutation["op"],
+        time: parseTime(m.time),
         properties: m.properties,
         updateMask: m.update_mask,
       }));
@@ -277,11 +278,11 @@ async function call(api: liana.Api, r: Request): Promise<object> {
         edgeTypes: r.type ? [r.type] : [],
         start: r.from_oldest ? "WATCH_START_OLDEST" : "WATCH_START_NOW",
       } as const;
-      for await (const { changes } of api.watch(query)) {
+      for await (const { changes, token, resumeToken } of api.watch(query)) {
         if (!started) respond(r.id, { started: (started = true) });
         for (const { kind, cause, edge } of changes) {
           const [src, dst] = [edge?.src, edge?.dst].map((v) => v && `${v.type}:${v.id}`);
-          respond(r.id, { change: { kind, cause, src, dst } });
+          respond(r.id, { change: { kind, cause, src, dst }, token, resume_token: resumeToken });
         }
       }
       throw new Error("the watch ended");

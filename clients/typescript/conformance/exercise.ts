@@ -46,6 +46,7 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
       ...imported,
       allowOld: true,
     }),
+    api.mutateEdges([{ op: "DELETE", ...edge }]),
   ],
   getEdge: (api, read) => [api.getEdge(edge, read)],
   hasEdge: (api, read) => [api.hasEdge(edge, read)],

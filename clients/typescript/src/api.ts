@@ -202,13 +202,14 @@ export class Api {
 
   /**
    * Deletes an edge if it exists. If `edge` has labels, it removes only those, and deletes the edge if no label
-   * remains. It ignores `edge.time`, so pass the time of a late event in `options.time`.
+   * remains. With `conflicts.by_time`, the time of the delete is `options.time` or else `edge.time`, and a newer edge
+   * survives it. `edge` may be the result of a read, because its properties and expiry do not select it.
    */
   deleteEdge(
-    { src, type, dst, labels }: EdgeInput,
-    options?: Options<graph.DeleteEdgeRequest, keyof EdgeKey | "labels">,
+    edge: EdgeInput,
+    options?: Options<graph.DeleteEdgeRequest, keyof EdgeKey | "labels" | "edgeTime">,
   ): Promise<graph.DeleteEdgeResponse> {
-    return this.#write(graphRpc.deleteEdge, { src, type, dst, labels, ...options });
+    return this.#write(graphRpc.deleteEdge, { ...forDelete(edge), ...options });
   }
 
   /**
@@ -220,7 +221,8 @@ export class Api {
     options?: Options<graph.MutateEdgesRequest, "mutations">,
   ): Promise<MutationResult[]> {
     if (batch.length === 0) return [];
-    const mutations = batch.map(({ src, dst, ...rest }) => {
+    const mutations = batch.map((mutation) => {
+      const { src, dst, ...rest } = mutation.op === "DELETE" ? forDelete(mutation) : mutation;
       return { srcType: src?.type, srcId: src?.id, dstType: dst?.type, dstId: dst?.id, ...rest };
     });
     const input = { mutations, ...options };
@@ -556,12 +558,25 @@ export class Api {
    * Iterates over batches of committed changes. Delivery is at least once. The first batch and the heartbeats are
    * empty. Store a batch's `resumeToken` after you have processed its changes. The time limit applies only until the
    * first batch. From then on, the watch resumes after failures until you leave the loop or abort the signal.
+   *
+   * The reads of a Session include the effects of all changes that its watch has reported. Other reads can miss a
+   * change at its destination vertex, even if they are linearizable.
    */
   async *watch(query: Options<WatchRequest> = {}): AsyncGenerator<WatchResponse, void> {
+    let token = "";
     for await (const batch of this.#connection.watch(changesRpc.watch, query)) {
-      yield { ...batch, changes: batch.changes.map(toChange) };
+      // Only the first message of a stream has the token. A read replaces it with one that covers only the earlier
+      // changes, so each batch adds it to the session again.
+      token = batch.token || token;
+      if (token && batch.changes.length > 0) this.#tracker?.add(token);
+      yield { ...batch, token, changes: batch.changes.map(toChange) };
     }
   }
+}
+
+/** Returns the fields that a delete sends. It keeps unknown ones, so that a misspelled `labels` is rejected. */
+function forDelete<Item extends EdgeInput>({ time, properties, expireAt, ...rest }: Item) {
+  return { ...rest, edgeTime: time };
 }
 
 /** Replaces `lastMs` with a time. The result always has a window, because a request without one returns the total. */

@@ -7,7 +7,7 @@ import { toMicros } from "./time";
 export type Id = string | bigint | number;
 
 const idFields = ["id", "ids", "srcId", "srcIds", "dstId", "dstIds"] as const;
-const timeFields = ["time", "expireAt", "since", "until", "completeAfter"] as const;
+const timeFields = ["time", "edgeTime", "expireAt", "since", "until", "completeAfter"] as const;
 
 /**
  * The argument form of a generated message. Fields are optional, IDs have the type {@link Id}, 64-bit integers may be

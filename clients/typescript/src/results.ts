@@ -55,7 +55,10 @@ export type Change = With<
   changes.Change,
   { edge: StoredEdge | undefined; commitTime: PreciseDate; oldTime: OptionalDate; expireAt: OptionalDate }
 >;
-/** A batch of changes, with the token that resumes after them. */
+/**
+ * A batch of changes. `resumeToken` resumes a watch after them. A session that starts from `token`, in any process,
+ * reads their effects.
+ */
 export type WatchResponse = With<changes.WatchResponse, { changes: Change[] }>;
 
 function dateUnlessZero(micros: bigint): OptionalDate {

@@ -21,8 +21,15 @@ export class Tracker {
   }
 
   update(sent: number, received: string | undefined): void {
-    if (!received || received === this.token) return;
+    if (received && received !== this.token) this.#replace(sent, received);
+  }
 
+  /** Records the token of a watch. Even if it is present already, no call that is in flight can then replace it. */
+  add(token: string): void {
+    this.#replace(0, token);
+  }
+
+  #replace(sent: number, received: string): void {
     // Concurrent reads return the same token. Its repetitions would otherwise fill the list.
     this.#entries = this.#entries.filter(({ token }) => token !== received);
     this.#entries.push({ version: ++this.version, token: received });

@@ -22,7 +22,7 @@ func decimal(n int64) string { return strconv.FormatInt(n, 10) }
 // call performs an operation that has a deadline and one response.
 func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
 	edge := client.E(vertex(req.Src), req.Type, vertex(req.Dst)).WithLabels(req.Labels...)
-	edge.Properties = req.Properties
+	edge.Properties, edge.Time = req.Properties, req.Time
 	list := client.List{Vertex: vertex(req.Vertex), Type: req.Type, Incoming: req.In}
 	counter := vertex(req.Vertex).Metric(req.Metric)
 
@@ -96,7 +96,7 @@ func writeOptions(req protocol.Request) []client.WriteOption {
 	if req.AsImport {
 		opts = append(opts, client.AsImport())
 	}
-	if !req.Time.IsZero() {
+	if req.Op == "incr" && !req.Time.IsZero() {
 		opts = append(opts, client.WithTime(req.Time))
 	}
 	if len(req.UpdateMask) > 0 {
@@ -264,7 +264,7 @@ func mutate(ctx context.Context, c *client.Client, req protocol.Request) (protoc
 	var mutations []client.Mutation
 	for _, m := range req.Mutations {
 		edge := client.E(vertex(m.Src), m.Type, vertex(m.Dst))
-		edge.Properties = m.Properties
+		edge.Properties, edge.Time = m.Properties, m.Time
 		mutations = append(mutations, client.Mutation{Op: ops[m.Op], Edge: edge, UpdateMask: updateMask(m.Update)})
 	}
 
@@ -351,7 +351,7 @@ func watch(ctx context.Context, c *client.Client, req protocol.Request, respond 
 		}
 
 		for _, change := range batch.Changes {
-			respond(protocol.Response{Change: &protocol.Change{
+			respond(protocol.Response{Token: batch.Token, ResumeToken: batch.ResumeToken, Change: &protocol.Change{
 				Kind:  change.Kind.String(),
 				Cause: change.Cause.String(),
 				Src:   change.Edge.Src.String(),

@@ -114,7 +114,8 @@ func (x *exerciser) writes(ctx context.Context, method string) {
 	case "mutateEdges":
 		m := client.Mutation{Op: client.Add, Edge: x.edge, Quota: x.quota, If: []client.Condition{x.condition}}
 		m.UpdateMask = []client.EdgeField{client.FieldTime}
-		x.add(x.c.MutateEdges(ctx, []client.Mutation{m}, batch(client.AllowOld(), client.AsImport())...))
+		deletion := client.Mutation{Op: client.Delete, Edge: x.edge}
+		x.add(x.c.MutateEdges(ctx, []client.Mutation{m, deletion}, batch(client.AllowOld(), client.AsImport())...))
 	}
 }
 

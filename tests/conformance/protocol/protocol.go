@@ -84,6 +84,8 @@ type Mutation struct {
 	Type string `json:"type"`
 	Src  string `json:"src"`
 	Dst  string `json:"dst"`
+	// Time is the time of the edge.
+	Time time.Time `json:"time,omitzero"`
 	Update
 }
 
@@ -105,6 +107,9 @@ type Response struct {
 	Started bool     `json:"started,omitempty"`
 	Change  *Change  `json:"change,omitempty"`
 	Calls   int64    `json:"calls,omitempty"`
+
+	// ResumeToken is that of the batch that has Change.
+	ResumeToken string `json:"resume_token,omitempty"`
 
 	// Failed means that the call has failed for some of its items, and has still reported Results.
 	Failed bool `json:"failed,omitempty"`

@@ -844,6 +844,9 @@ class _BaseClient:
         The first batch and heartbeats have no changes. Store a batch's `resume_token` after processing it. Once
         started, the watch resumes after failures without a time limit. With `from_oldest`, it raises
         ChangesTrimmedError unless all changes since `complete_after` are still retained.
+
+        The reads of a session include the effects of all changes that its watch has reported. Other reads can miss
+        a change at its destination vertex, even if they are linearizable.
         """
         request = pb.WatchRequest(
             resume_token=resume_token, until_caught_up=until_caught_up, kinds=[kind.name for kind in kinds],
@@ -858,7 +861,7 @@ class _BaseClient:
 
     def _watch(self, request: pb.WatchRequest) -> Items[ChangeBatch]:
         call = Call(monotonic() + self._timeout)
-        steps = _retry.watch(self._transport, request, call)
+        steps = _retry.watch(self._transport, request, call, self._tracker)
         if self._observer is not None:
             steps = observe(self._observer, _retry.WATCH_PATH, call, steps)
         yield from steps

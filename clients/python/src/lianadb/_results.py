@@ -393,6 +393,7 @@ class ChangeBatch:
 
     changes: list[Change]
     resume_token: str
+    token: str = ""  # A session that starts from it, in any process, reads the effects of the changes.
 
 
 def time_of(micros: int) -> datetime:
@@ -576,4 +577,4 @@ def change_of(change: pb.Change) -> Change:
 
 
 def change_batch_of(response: pb.WatchResponse) -> ChangeBatch:
-    return ChangeBatch([change_of(change) for change in response.changes], response.resume_token)
+    return ChangeBatch([change_of(change) for change in response.changes], response.resume_token, response.token)

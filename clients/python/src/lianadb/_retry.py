@@ -16,6 +16,7 @@ from lianadb._errors import (
     BatchError, Code, LianaError, OutcomeUnknownError, ambiguous, conclusive, item_error, temporary, unavailable,
 )
 from lianadb._results import change_batch_of
+from lianadb._session import Tracker
 from lianadb._transport import Steps, Transport
 
 MIN_BACKOFF = 0.01
@@ -354,9 +355,9 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, cal
     return batch.result() if batch else result
 
 
-def watch(transport: Transport, request: pb.WatchRequest, call: Call) -> Steps[None]:
+def watch(transport: Transport, request: pb.WatchRequest, call: Call, tracker: Tracker | None) -> Steps[None]:
     """Emits the messages of a watch. The deadline limits only the retries before the first message."""
-    deadline, retries = call.deadline, 0
+    deadline, retries, token = call.deadline, 0, ""
     while True:
         result = stream = transport.open(WATCH_PATH, request.SerializeToString(), call, None)
         if not isinstance(stream, LianaError):
@@ -370,6 +371,12 @@ def watch(transport: Transport, request: pb.WatchRequest, call: Call) -> Steps[N
                         request.ClearField("start")
                         request.ClearField("complete_after")
                     result.resume_token, deadline = request.resume_token, float("inf")
+
+                    # Only the first message has the token. A read replaces it with one that covers only the earlier
+                    # changes, so each batch adds it to the session again.
+                    result.token = token = result.token or token
+                    if tracker and result.changes:
+                        tracker.update(0, token)
 
                     stream.patience = request.heartbeat_ms / 1000 + HEARTBEAT_GRACE_SECONDS
                     call.abandoned = 0

@@ -41,7 +41,8 @@ public class AsyncLiana {
 
     public CompletableFuture<WriteResult> deleteEdge(Edge edge, WriteOption.ForDeleteEdge... options) {
         var request = DeleteEdgeRequest.newBuilder().setSrc(edge.src().toProto()).setType(edge.type())
-                .setDst(edge.dst().toProto()).addAllLabels(edge.labels());
+                .setDst(edge.dst().toProto()).addAllLabels(edge.labels())
+                .setEdgeTime(Protos.micros("time", edge.time()));
         return start(GraphGrpc.getDeleteEdgeMethod(), FieldOption.apply(request, options).build(), r -> new WriteResult(
                 r.getChanged(), false, optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), Optional.empty()));
     }

@@ -51,6 +51,7 @@ public record EdgeList(Vertex vertex, ListKind kind, Order order, Instant since,
     io.github.lianadb.liana.v1.EdgeList toProto() {
         Protos.reject(!kind.label().isEmpty(), "label", "a set operation");
         Protos.reject(skip != 0, "skip", "a set operation");
+        Protos.reject(order != Order.NEWEST_FIRST, "order", "a set operation");
         return io.github.lianadb.liana.v1.EdgeList.newBuilder().setVertex(vertex.toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setNeighborType(kind.neighborType()).setWindow(window()).build();
     }

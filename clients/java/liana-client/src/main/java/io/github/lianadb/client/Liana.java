@@ -65,7 +65,8 @@ public class Liana {
 
     /**
      * Deletes an edge, which need not exist. If the edge has labels, it removes only those, and deletes the edge with
-     * its last label. It ignores the other details of the edge.
+     * its last label. With {@code conflicts.by_time}, the time of the edge is that of the delete, so a newer edge
+     * survives it. The edge may be the result of a read, because its properties and expiry do not select it.
      */
     public WriteResult deleteEdge(Edge edge, WriteOption.ForDeleteEdge... options) {
         return await(calls.deleteEdge(edge, options));
@@ -367,6 +368,9 @@ public class Liana {
     /**
      * Starts a stream of committed changes, and returns once the server has accepted it. The timeout applies only to
      * that start. Close the result when you are done.
+     *
+     * <p>The reads of a {@link Session} include the effects of all changes that its watch has reported. Other reads
+     * can miss a change at its destination vertex, even if they are linearizable.
      */
     public Watch watch(WatchQuery query) {
         scope.cluster().checkMayBlock();

@@ -10,7 +10,9 @@ public final class Mutation {
         var m = io.github.lianadb.liana.v1.Mutation.newBuilder().setOp(op).setType(edge.type())
                 .setSrcType(edge.src().type()).setSrcId(edge.src().id())
                 .setDstType(edge.dst().type()).setDstId(edge.dst().id()).addAllLabels(edge.labels());
-        if (op != MutationOp.DELETE) {
+        if (op == MutationOp.DELETE) {
+            m.setEdgeTime(Protos.micros("time", edge.time()));
+        } else {
             m.setTime(Protos.micros("time", edge.time())).putAllProperties(edge.properties())
                     .setExpireAt(Protos.micros("expire_at", edge.expireAt()));
         }

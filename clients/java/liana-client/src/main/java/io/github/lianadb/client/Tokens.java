@@ -48,10 +48,17 @@ final class Tokens {
 
     /** Records the token of a response. */
     synchronized void update(long sentVersion, String received) {
-        if (received.isEmpty() || received.equals(current.text)) {
-            return;
+        if (!received.isEmpty() && !received.equals(current.text)) {
+            replace(sentVersion, received);
         }
+    }
 
+    /** Records the token of a watch. Even if it is present already, no call that is in flight can then replace it. */
+    synchronized void add(String token) {
+        replace(0, token);
+    }
+
+    private void replace(long sentVersion, String received) {
         // Concurrent reads return the same token. Its repetitions would otherwise fill the list.
         long version = current.version + 1;
         parts.removeIf(part -> part.version <= sentVersion || part.text.equals(received));

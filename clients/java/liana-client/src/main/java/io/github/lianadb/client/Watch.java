@@ -8,8 +8,8 @@ import java.util.concurrent.CompletionException;
 
 /**
  * A stream of committed changes that resumes after node failures. Delivery is at least once, and changes with the
- * same source vertex arrive in order. The first batch and heartbeats have no changes. If a batch has a resume token,
- * you can store it once you have processed the batch.
+ * same source vertex arrive in order. The first batch and heartbeats have no changes. You can store the resume token
+ * of a batch once you have processed the batch.
  *
  * <p>Iterate on one thread. The iteration ends after {@link #close}, which any thread may call, or when a watch with
  * {@link WatchQuery#untilCaughtUp} has caught up. It throws {@link LianaException} if resuming is impossible, if the

@@ -27,6 +27,8 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
     final CompletableFuture<WatchResponse> first = new CompletableFuture<>();
     private final long timeoutNanos;
     private final Observation observation;
+    private final Tokens sessionTokens; // It is null outside a session.
+    private String readToken = "";
     private WatchRequest request;
     private CompletableFuture<WatchResponse> waiter = first;
     private ClientCall<WatchRequest, WatchResponse> stream;
@@ -42,6 +44,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
     Watcher(Scope scope, WatchRequest request) {
         this.cluster = scope.cluster();
         this.timeoutNanos = scope.timeoutNanos();
+        this.sessionTokens = scope.withCurrentSession().tokens();
         this.request = request;
         observation = Observation.start(cluster.observer, ChangesGrpc.getWatchMethod().getFullMethodName());
         cluster.submit(this);
@@ -142,9 +145,19 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
                     .build();
             retries = 0;
         }
+
+        // Only the first message of a stream has the token. A read replaces it with one that covers only the earlier
+        // changes, so each batch adds it to the session again.
+        if (!batch.getToken().isEmpty()) {
+            readToken = batch.getToken();
+        }
+        if (sessionTokens != null && batch.getChangesCount() > 0 && !readToken.isEmpty()) {
+            sessionTokens.add(readToken);
+        }
+
         var taker = waiter;
         waiter = null;
-        taker.complete(batch);
+        taker.complete(batch.toBuilder().setResumeToken(request.getResumeToken()).setToken(readToken).build());
     }
 
     @Override

@@ -126,7 +126,7 @@ public sealed interface WriteOption {
         return new FieldOption("wait", Wait.FORWARD.getValueDescriptor());
     }
 
-    /** Sets the time of a delete, for an edge type with {@code conflicts.by_time}. */
+    /** Sets the time of a delete in place of that of its edge. It requires a type with {@code conflicts.by_time}. */
     static ForDeleteMutation deleteAt(Instant time) {
         return new FieldOption("time", Protos.micros("time", time));
     }

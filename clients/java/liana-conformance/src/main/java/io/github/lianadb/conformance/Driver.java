@@ -404,17 +404,18 @@ public final class Driver {
             }
             for (var change : batch.changes()) {
                 Edge edge = change.edge();
-                write(r, Map.of("change", Map.of("kind", change.kind().name(), "cause", change.cause().name(),
-                        "src", edge.src().toString(), "dst", edge.dst().toString())));
+                var fields = Map.of("kind", change.kind().name(), "cause", change.cause().name(),
+                        "src", edge.src().toString(), "dst", edge.dst().toString());
+                write(r, Map.of("change", fields, "token", batch.token(), "resume_token", batch.resumeToken()));
             }
         };
 
         if (async) {
-            client(r).async().watch(query, handler).join();
+            view(r).async().watch(query, handler).join();
             return;
         }
 
-        try (Watch watch = client(r).watch(query)) {
+        try (Watch watch = view(r).watch(query)) {
             watch.forEach(handler);
         }
     }

@@ -60,7 +60,8 @@ final class Exercise {
             case "deleteEdge" -> liana.deleteEdge(
                     EDGE, ID, CONDITION, forwardOnly(), returnCount(), allow1970(), deleteAt(TIME), allowOld());
             case "mutateEdges" -> {
-                var batch = List.of(Mutation.add(EDGE, QUOTA, CONDITION), Mutation.update(EDGE, MASK));
+                var batch = List.of(Mutation.add(EDGE, QUOTA, CONDITION), Mutation.update(EDGE, MASK),
+                        Mutation.delete(EDGE));
                 yield describe(liana.mutateEdges(batch, ID, forwardOnly(), allow1970(), allowOld(), asImport()));
             }
             case "getEdge" -> liana.getEdge(EDGE);

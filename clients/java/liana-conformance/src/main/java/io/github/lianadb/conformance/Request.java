@@ -65,7 +65,8 @@ final class Request {
     }
 
     Edge edge() {
-        Edge edge = Edge.of(vertex(src), type, vertex(dst)).withProperties(properties);
+        Edge edge = Edge.of(vertex(src), type, vertex(dst)).withProperties(properties)
+                .withTime(time == null ? null : Instant.parse(time));
         return labels == null ? edge : edge.withLabels(labels.toArray(String[]::new));
     }
 
@@ -87,7 +88,7 @@ final class Request {
         if (!updateMask.isEmpty()) {
             options.add(WriteOption.updateMask(updateMask.toArray(Edge.Field[]::new)));
         }
-        if (time != null) {
+        if (op.equals("incr") && time != null) {
             options.add(WriteOption.time(Instant.parse(time)));
         }
         if (asImport) {

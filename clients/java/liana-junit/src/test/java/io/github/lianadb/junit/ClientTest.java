@@ -136,6 +136,7 @@ class ClientTest {
         assertTrue(session.mutateEdges(edges.stream().map(Mutation::add).toList()).stream()
                 .allMatch(ItemResult::changed));
         EdgeList likes = user(6).out("like").withOrder(Order.OLDEST_FIRST);
+        assertThrows(LianaException.Invalid.class, () -> SetQuery.difference(likes, user(7).out("like")));
         Page<Edge> first = session.listEdges(likes, 3, null);
         assertEquals(new Page<>(edges.subList(3, 5), ""), session.listEdges(likes, 3, first.nextPageToken()));
         assertEquals(edges, session.edges(likes).stream().toList());
