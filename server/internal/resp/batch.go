@@ -41,7 +41,7 @@ type pendingReply struct {
 // batch holds pipelined commands that are executed together.
 type batch struct {
 	schema *graph.Schema // the schema used to plan the commands
-	// maxStaleness applies to all reads of the batch.
+	// maxStaleness applies to all reads of the batch. If it is 0, they see every acknowledged write.
 	maxStaleness time.Duration
 
 	replies []pendingReply
@@ -123,9 +123,18 @@ func (b *batch) isPlainRead(i int) bool {
 	return true
 }
 
-// execute runs the batch and fills in b.results. Reads before the batch's first write or after its
-// last write may be served by caches and followers. Reads between two writes go through the Raft
-// log with the writes, which preserves the command order without needing separate log entries.
+// readOptions returns the consistency of the batch's reads. They are linearizable by default, because Redis clients
+// spread their commands over a pool of connections, and pass no tokens between them.
+func (b *batch) readOptions() graph.ReadOptions {
+	if b.maxStaleness == 0 {
+		return graph.ReadOptions{Level: graph.Linearizable}
+	}
+	return graph.ReadOptions{MaxStaleness: b.maxStaleness}
+}
+
+// execute runs the batch and fills in b.results. The reads before the batch's first write share one lookup, and so
+// one confirmation by each shard's leader, as do those after its last write. Reads between two writes go through
+// the Raft log with the writes, which preserves the command order without needing separate log entries.
 func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dictionary.Dictionary, s *graph.Session) {
 	n := len(b.edits)
 	if cap(b.results) < n {
@@ -195,7 +204,8 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 		b.lookups = append(b.lookups, graph.CounterLookup(b.edits[i].Counter))
 	}
 
-	ro := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups), MaxStaleness: b.maxStaleness}
+	ro := b.readOptions()
+	ro.Token = s.TokenFor(backend.Owners(), b.lookups)
 	values := make([]graph.LookupResult, to-from)
 	token, err := backend.Lookup(ctx, ro, b.lookups, graph.AllTime(), values)
 	if changed := backend.Schema().CheckVersion(b.schema.Version); changed != nil {

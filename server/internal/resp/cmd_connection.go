@@ -115,7 +115,8 @@ func planToken(p *planner, args [][]byte) {
 	}
 }
 
-// planMaxStaleness handles LIANA.STALENESS milliseconds. See graph.ReadOptions.MaxStaleness.
+// planMaxStaleness handles LIANA.STALENESS milliseconds. A limit other than 0 lets caches and followers serve reads.
+// See graph.ReadOptions.MaxStaleness.
 func planMaxStaleness(p *planner, args [][]byte) {
 	millis, err := strconv.ParseInt(string(args[1]), 10, 64)
 	if err != nil {

@@ -107,7 +107,7 @@ func commandSpecs() []commandSpec {
 		{"discard", 1, "noscript loading stale fast", 0, 0, 0, planDiscard, "Discards a transaction"},
 		{"watch", -2, "noscript loading stale fast", 1, -1, 1, planWatch, "Not supported: no optimistic locking"},
 		{"unwatch", 1, "noscript loading stale fast", 0, 0, 0, planUnwatch, "Has no effect"},
-		{"liana.staleness", 2, "fast", 0, 0, 0, planMaxStaleness, "Lets reads return older data during an outage"},
+		{"liana.staleness", 2, "fast", 0, 0, 0, planMaxStaleness, "Lets reads return older data, which is faster"},
 		{"liana.token", -1, "fast", 0, 0, 0, planToken, "Returns or extends the connection's consistency token"},
 	}
 }

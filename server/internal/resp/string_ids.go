@@ -19,7 +19,7 @@ type stringEdit struct {
 func (b *batch) resolveStringIDs(
 	ctx context.Context, dict *dictionary.Dictionary, s *graph.Session, owners graph.Owners,
 ) error {
-	opts := graph.ReadOptions{MaxStaleness: b.maxStaleness}
+	opts := b.readOptions()
 	ids := dict.NewBatch()
 	b.lookups = b.lookups[:0]
 	for _, se := range b.stringEdits {
