@@ -29,6 +29,13 @@ import (
 // access. A logger must not drop these records.
 const SensitiveCallMessage = "sensitive call"
 
+// sensitiveKey marks the context of a record with SensitiveCallMessage.
+type sensitiveKey struct{}
+
+// IsSensitiveRecord reports whether ctx is that of a record with SensitiveCallMessage. A slog.Handler must decide on
+// the level before it sees the message.
+func IsSensitiveRecord(ctx context.Context) bool { return ctx.Value(sensitiveKey{}) != nil }
+
 // adminCallMessage is the log message of all other audit records.
 const adminCallMessage = "admin call"
 
@@ -106,7 +113,12 @@ func (a *auditLog) write(
 			attrs = []any{"suppressed", n}
 		}
 	}
-	a.log.Info(message, append([]any{"method", method, "caller", caller.String(), "peer", from,
+
+	ctx := context.Background()
+	if message == SensitiveCallMessage {
+		ctx = context.WithValue(ctx, sensitiveKey{}, true)
+	}
+	a.log.InfoContext(ctx, message, append([]any{"method", method, "caller", caller.String(), "peer", from,
 		"request", auth.Redact(request()), "code", code.String(),
 		"duration", time.Since(start).Round(time.Millisecond).String()}, attrs...)...)
 }

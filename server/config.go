@@ -29,14 +29,14 @@ type Config struct {
 	// RESPAddr is the listen address of the Redis protocol.
 	RESPAddr string `yaml:"resp_addr"`
 	// PeerAddr is the address at which other nodes reach this one. A host name in it identifies the node, so all
-	// nodes can have the same `cluster.join`. If the default port is taken, a standalone node starts without a peer
-	// listener.
+	// nodes can have the same `cluster.join`. If it is empty, a standalone node opens no peer port, and any other
+	// node uses `127.0.0.1:7403`. With API keys, the port needs `cluster.tls` or `insecure`.
 	PeerAddr string `yaml:"peer_addr"`
 	// TLS secures the gRPC, HTTP and Redis-protocol ports. The files have the PEM format, and are reloaded when
 	// they change. See docs/security.md.
 	TLS TLSConfig `yaml:"tls"`
 	// Insecure allows non-loopback addresses without TLS. It also gives remote clients full access
-	// until the first API key is created.
+	// until the first API key is created, and opens the peer port without `cluster.tls` although there are keys.
 	Insecure bool `yaml:"insecure"`
 	// HTTP controls the access of browsers to the HTTP port.
 	HTTP HTTPConfig `yaml:"http"`
@@ -219,13 +219,12 @@ type DiskConfig struct {
 	ReserveBytes uint64 `yaml:"reserve_bytes"`
 }
 
-// Defaults returns a configuration that listens on loopback ports 7400 to 7403.
+// Defaults returns a configuration that listens on loopback ports 7400 to 7402.
 func Defaults() Config {
 	return Config{
 		GRPCAddr:          "127.0.0.1:7400",
 		HTTPAddr:          "127.0.0.1:7401",
 		RESPAddr:          "127.0.0.1:7402",
-		PeerAddr:          "127.0.0.1:7403",
 		StopTimeout:       10 * time.Second,
 		SlowCallThreshold: 500 * time.Millisecond,
 		Limits: Limits{
@@ -258,6 +257,7 @@ func (c Config) validateAddrs() error {
 	} {
 		host, port, err := splitAddr(a.addr)
 		switch {
+		case a.field == "peer_addr" && a.addr == "":
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %q is not host:port, such as 127.0.0.1:7400: %w", a.field, a.addr, err))
 		case a.field != "peer_addr" && !c.Insecure && c.TLS.Cert == "" && !auth.IsLoopback(host):

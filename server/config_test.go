@@ -11,7 +11,10 @@ func TestDefaultsAreValidAndUseLoopback(t *testing.T) {
 	if err := c.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	for _, addr := range []string{c.GRPCAddr, c.HTTPAddr, c.RESPAddr, c.PeerAddr} {
+	if c.PeerAddr != "" {
+		t.Errorf("default peer address %s, want none", c.PeerAddr)
+	}
+	for _, addr := range []string{c.GRPCAddr, c.HTTPAddr, c.RESPAddr} {
 		if !strings.HasPrefix(addr, "127.0.0.1:740") {
 			t.Errorf("default address %s, want a loopback port from 7400", addr)
 		}

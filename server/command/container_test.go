@@ -17,7 +17,7 @@ func TestListenHostChangesOnlyTheDefaults(t *testing.T) {
 	_, out, errs := runInProcess("config", "--insecure", "--config", file, "--resp-addr", "127.0.0.1:7402")
 	for _, want := range []string{
 		"grpc_addr: 0.0.0.0:7400", "http_addr: 127.0.0.1:7401", "resp_addr: 127.0.0.1:7402",
-		"peer_addr: 127.0.0.1:7403",
+		`peer_addr: ""`,
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the configuration lacks %q:\n%s%s", want, out, errs)

@@ -72,7 +72,8 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag(&c.HTTPAddr, "http-addr", "listen address of the JSON API, console, health checks and metrics")
 	stringFlag(&c.RESPAddr, "resp-addr", "listen address of the Redis-compatible API (RESP)")
 	stringFlag(&c.PeerAddr, "peer-addr",
-		"listen address for traffic between nodes; other nodes must be able to reach it")
+		"listen address for traffic between nodes; other nodes must be able to reach it "+
+			"(default: none for a standalone node, and otherwise 127.0.0.1:7403)")
 	stringFlag(&c.Cluster.Join, "join",
 		"comma-separated --peer-addr values of the cluster's storage nodes, which may include this one")
 	stringFlag(&c.Cluster.Roles, "roles", "comma-separated roles: gateway (serves clients), storage (holds replicas)")
@@ -97,8 +98,8 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	set.BoolVar(&c.Cluster.SpreadLeaders, "spread-leaders", c.Cluster.SpreadLeaders,
 		"always spread shard leaders over the nodes, instead of keeping them together while CPU allows")
 	set.BoolVar(&c.Insecure, "insecure", c.Insecure,
-		"allow non-loopback addresses without TLS, "+
-			"and accept unauthenticated remote clients until an API key is created")
+		"allow non-loopback addresses without TLS, accept unauthenticated remote clients until an API key is "+
+			"created, and leave the peer port open to anyone unless it has TLS")
 }
 
 // loadConfig builds the configuration from three sources, in increasing order of precedence: the

@@ -107,10 +107,17 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 	return nil
 }
 
+// hasPeers reports whether m lists other nodes that have not been removed.
+func (d *discovery) hasPeers(m *catalog.Map) bool {
+	return slices.ContainsFunc(m.Nodes, func(n catalog.Node) bool {
+		return n.ID != d.self.ID && n.State != catalog.Removed
+	})
+}
+
 // checkMap returns an error unless the current map allows this node to run.
 func (d *discovery) checkMap() error {
 	m := d.maps.Map()
-	if len(m.Nodes) > 1 && d.self.PeerAddr == "" {
+	if d.hasPeers(m) && d.self.PeerAddr == "" {
 		return errors.New("peer_addr: a cluster member cannot run without its peer port; " +
 			"free the port or choose another address")
 	}

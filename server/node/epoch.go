@@ -25,6 +25,11 @@ func (n *instance) enterEpoch(ctx context.Context) (err error) {
 		return err
 	}
 
+	n.listenForFormerPeers()
+	if err := n.guardPeerPortAtStart(); err != nil {
+		return err
+	}
+
 	n.agent, err = quorum.NewAgent(quorum.Config{
 		State:    n.promotions,
 		Dir:      n.dir,

@@ -15,7 +15,7 @@ import (
 // NewLogger returns a logger with the format and level of cfg. It limits the rate of each distinct
 // message, so that a persistent failure cannot fill a disk. After lines have been dropped, the next
 // line with that message reports their number as "suppressed". The audit records of sensitive calls are
-// exempt from the limit.
+// exempt from the limit and from the level.
 func NewLogger(cfg Config, w io.Writer) *slog.Logger {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // Validate reports an invalid level.
@@ -41,9 +41,14 @@ type rateLimitedHandler struct {
 	limiter *logLimiter
 }
 
+// Enabled implements slog.Handler.
+func (h rateLimitedHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return server.IsSensitiveRecord(ctx) || h.Handler.Enabled(ctx, level)
+}
+
 // Handle implements slog.Handler.
 func (h rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
-	if r.Message == server.SensitiveCallMessage {
+	if server.IsSensitiveRecord(ctx) {
 		return h.Handler.Handle(ctx, r)
 	}
 	suppressed, ok := h.limiter.allow(r.Message, r.Time)

@@ -58,13 +58,20 @@ func checkOptionalRange[T ~int | ~int64 | ~uint64](key string, value, lo, hi T) 
 }
 
 func (c Config) validatePeerAddr() error {
+	if c.expectsPeers() && c.hasKeyFiles() && c.hasUnguardedPeerPort() {
+		return errUnguardedPeerPort
+	}
+	if c.PeerAddr == "" {
+		return nil
+	}
+
 	host, _, _ := net.SplitHostPort(c.PeerAddr)
 	if c.expectsPeers() && (host == "" || net.ParseIP(host).IsUnspecified()) {
 		return fmt.Errorf("peer_addr: %s is a wildcard; give this node an address at which other nodes can reach it",
 			c.PeerAddr)
 	}
 	// Without TLS, anyone who can connect to the peer port has full access.
-	return errorIf(!c.Insecure && c.Cluster.TLS == (PeerTLSConfig{}) && !server.IsLoopback(c.PeerAddr),
+	return errorIf(c.hasUnguardedPeerPort() && !server.IsLoopback(c.PeerAddr),
 		"peer_addr: %s is reachable from other machines; configure cluster.tls (docs/security.md), "+
 			"use a loopback address, or pass --insecure if the network is trusted", c.PeerAddr)
 }

@@ -2,7 +2,7 @@
 //
 // A Server accepts Raft and gRPC connections on one port and distinguishes them by their first byte.
 // TLS, if configured, wraps both. The port does not check API keys, so without TLS anyone who can reach
-// it has full access.
+// it has full access. Package node therefore does not leave such a port open in a cluster that has keys.
 //
 // A Client forwards requests to one node, which serves them from its own replicas or returns a redirect.
 // Small requests share a callmux stream, because gRPC's per-call overhead would otherwise dominate their

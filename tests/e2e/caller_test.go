@@ -21,6 +21,7 @@ func TestCallsAreAttributedToTheirKeyAndTrace(t *testing.T) {
 	const traceID, caller = "0123456789abcdef0123456789abcdef", "admin_key_file (own)"
 	c, secret := startCollector(t), strings.Repeat("secret", 6)
 	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf(`
+insecure: true
 slow_call_threshold: 1ns
 tracing: {endpoint: %q, sample_ratio: 0}
 auth: {admin_key_file: %q}`, c.addr, testenv.WriteFile(t, "key", secret)))

@@ -186,7 +186,9 @@ func (n *clusterNode) start(args ...string) {
 
 func (n *clusterNode) launch(args ...string) *process {
 	n.cluster.t.Helper()
-	args = startArgs(n.cluster.t, n.dir, slices.Concat(n.cluster.commonArgs, n.args, args))
+
+	// Any test may create API keys, which the nodes allow only with this flag or with TLS between them.
+	args = startArgs(n.cluster.t, n.dir, slices.Concat([]string{"--insecure"}, n.cluster.commonArgs, n.args, args))
 	var launched *process
 	if n.cluster.binary == "" {
 		launched = launchWith(n.cluster.t, n.cluster.proxy.env(n.name), args...)

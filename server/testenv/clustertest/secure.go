@@ -33,7 +33,9 @@ func (c *Credentials) secure(t testing.TB) string {
 	c.CAFile, c.AdminKey = caFile, rand.Text()+rand.Text()
 	c.tls = &tls.Config{RootCAs: x509.NewCertPool()}
 	c.tls.RootCAs.AddCert(ca)
-	return fmt.Sprintf("tls: {cert: %q, key: %q}\nauth: {admin_key_file: %q}\n",
+
+	// Only the client ports use TLS, so the peer ports need the setting insecure.
+	return fmt.Sprintf("insecure: true\ntls: {cert: %q, key: %q}\nauth: {admin_key_file: %q}\n",
 		certFile, writePEM(t, "PRIVATE KEY", der), testenv.WriteFile(t, "admin.key", c.AdminKey))
 }
 

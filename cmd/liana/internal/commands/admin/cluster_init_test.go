@@ -15,7 +15,7 @@ func TestClusterInit(t *testing.T) {
 	t.Parallel()
 	keys := clitest.NewInitialKeys(t)
 	peers := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
-	common := []string{"--config", keys.Config, "--join", strings.Join(peers, ",")}
+	common := []string{"--insecure", "--config", keys.Config, "--join", strings.Join(peers, ",")}
 	start := func(peer string) *clitest.Process {
 		return clitest.StartProcess(t, append([]string{"--replication", "3", "--peer-addr", peer}, common...)...)
 	}

@@ -32,9 +32,9 @@ func readBundle(t *testing.T, data string) map[string][]string {
 }
 
 func TestDebugBundle(t *testing.T) {
-	storage := clitest.StartProcess(t, "--config",
+	storage := clitest.StartProcess(t, "--insecure", "--config",
 		testenv.WriteFile(t, "liana.yaml", "cluster: {zone: password=misplaced}"))
-	gateway := clitest.StartProcess(t, "--join", storage.Peer(), "--roles", "gateway")
+	gateway := clitest.StartProcess(t, "--insecure", "--join", storage.Peer(), "--roles", "gateway")
 	secret := strings.TrimSpace(storage.Run("key create ops --role admin"))
 	keyFile := testenv.WriteFile(t, "key", secret)
 	if err := os.Chmod(keyFile, 0o600); err != nil {
