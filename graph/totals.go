@@ -25,6 +25,23 @@ type Total struct {
 	Low  uint64
 }
 
+// Add adds a value to the sum.
+func (t *Total) Add(value int64) { t.add(Total{High: value >> 63, Low: uint64(value)}) }
+
+func (t *Total) add(other Total) {
+	low, carry := bits.Add64(t.Low, other.Low, 0)
+	t.Low = low
+	t.High += other.High + int64(carry)
+}
+
+// Int64 returns the sum. It returns 0 and false if the sum does not fit in an int64.
+func (t Total) Int64() (sum int64, fits bool) {
+	if t.High != int64(t.Low)>>63 {
+		return 0, false
+	}
+	return int64(t.Low), true
+}
+
 // Totals holds sums in the order of their IDs. A missing sum is 0.
 type Totals []Total
 
@@ -64,10 +81,7 @@ func (ts *Totals) add(t Total) {
 		return
 	}
 
-	sum := &(*ts)[i]
-	low, carry := bits.Add64(sum.Low, t.Low, 0)
-	sum.Low = low
-	sum.High += t.High + int64(carry)
+	(*ts)[i].add(t)
 }
 
 // Edges returns the number of visible edges of a type. ts must cover all slots.
@@ -81,11 +95,7 @@ func (ts Totals) Edges(def *EdgeTypeDef) int64 {
 
 // Metric returns the sum of a metric. It returns 0 and false if the sum does not fit in an int64.
 func (ts Totals) Metric(v VertexType, m Metric) (sum int64, fits bool) {
-	t := ts.Get(MetricTotal(v, m))
-	if t.High != int64(t.Low)>>63 {
-		return 0, false
-	}
-	return int64(t.Low), true
+	return ts.Get(MetricTotal(v, m)).Int64()
 }
 
 // TotalsQuery requests one shard's part of the totals.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -72,6 +73,12 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 
 		if err == nil {
 			slices.SortFunc(entries, graph.RankedVertex.Compare)
+
+			// A shard reports the sum of a window that does not fit as the highest count.
+			if def.Periods != nil && len(entries) > 0 && entries[0].Count == math.MaxInt64 {
+				return graph.Ranking{}, fmt.Errorf("ranking %s: the sum of a vertex's window is too large; "+
+					"correct or delete its metric: %w", def.Name, graph.ErrOverflow)
+			}
 			return graph.Ranking{Entries: slices.Clone(entries[:min(limit, len(entries))]), Since: since}, nil
 		}
 		if !retries.next(ctx) {

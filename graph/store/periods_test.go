@@ -326,6 +326,7 @@ func TestPeriodsMatchModel(t *testing.T) {
 	m := newPeriodModel(t, periodTypes)
 
 	m.write(1500)
+	m.node.RaiseLevel(graph.CurrentFeatureLevel) // The notes that have views so far have no index of their periods.
 	m.changeSchema(periodTypes + periodSums)
 	m.write(500)
 	m.verify("adding the sums")

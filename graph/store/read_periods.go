@@ -28,19 +28,35 @@ func (tx *readTxn) lookupPeriods(
 			v.Shard, q.Periods.Since, graph.ErrNotFresh)
 	}
 
-	overflows := false
+	// The view omits the periods that are 0, but a series has all of them.
+	next := q.Periods.Since
+	fillSeries := func(until graph.Period) {
+		for ; next < until; next = ps.Next(next) {
+			result.AppendPeriod(0)
+		}
+	}
+
+	var sum graph.Total
 	err = v.ReadPeriods(ref, ps.Calendar, q.Periods, func(p graph.PeriodValue) {
-		sum := result.Value + p.Value
-		overflows = overflows || (sum < result.Value) != (p.Value < 0)
-		result.Value = sum
-		result.Found = result.Found || p.Value != 0
+		sum.Add(p.Value)
+		result.Found = true
 
 		if q.Kind == graph.LookupSeries {
+			fillSeries(p.Period)
 			result.AppendPeriod(p.Value)
+			next = ps.Next(p.Period)
 		}
 	})
-	if overflows {
+	if err != nil {
+		return err
+	}
+	if q.Kind == graph.LookupSeries {
+		fillSeries(q.Periods.Until)
+	}
+
+	var fits bool
+	if result.Value, fits = sum.Int64(); !fits {
 		return fmt.Errorf("the sum of the window: %w", graph.ErrOverflow)
 	}
-	return err
+	return nil
 }

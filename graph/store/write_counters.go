@@ -11,9 +11,10 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// EditCounters applies edits and returns one result for each. The edits of one shard apply in order,
-// with no other write between them. A retry with the same IDs (see package dedupe)
-// returns the original results. An error means that nothing was changed.
+// EditCounters applies edits and returns one result for each. The edits of one shard apply in order. Other writes
+// come between them only if they exceed the work budget of a log entry, and then only after the metrics of a vertex.
+// A retry with the same IDs (see package dedupe) returns the original results. An error means that nothing was
+// changed.
 func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([]graph.EditResult, error) {
 	if err := w.meta.ValidateEdits(edits); err != nil {
 		return nil, err
@@ -46,26 +47,45 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 
 	// From here on, an error belongs to the edits of one shard, because other shards may have applied theirs.
 	results := make([]graph.EditResult, len(edits))
-	for _, b := range batches {
-		res, err := b.wait(ctx, w.replicas)
-		for j, i := range b.indexes {
-			r := &results[i]
-			slot := edits[i].Counter.Slot()
-			if err != nil {
-				r.Err = err
-				continue
-			}
-
-			// The state machine leaves a result zero if it has skipped the edit, for example after a split. It logs
-			// counters after their commands, so the position for the token comes from the slot.
-			*r = res.([]graph.EditResult)[j]
-			if r.Outcome == 0 && r.Err == nil {
-				r.Err = w.errNotOwned(b.shard, slot)
-			} else {
-				r.Position = w.replicas.LastChange(b.shard, slot)
-			}
+	for len(batches) > 0 {
+		for i := range batches {
+			w.advanceEdits(ctx, &batches[i], edits, results)
 		}
+		batches = slices.DeleteFunc(batches, func(b shardBatch) bool { return len(b.indexes) == 0 })
 	}
 
 	return results, nil
+}
+
+// advanceEdits waits for b's command, removes the edits that have a result, and proposes the others again.
+func (w *Writer) advanceEdits(
+	ctx context.Context, b *shardBatch, edits []graph.CounterEdit, results []graph.EditResult,
+) {
+	res, err := b.wait(ctx, w.replicas)
+	if err != nil {
+		for _, i := range b.indexes {
+			results[i].Err = err
+		}
+		b.indexes = nil
+		return
+	}
+
+	applied := res.([]graph.EditResult)
+	for j, r := range applied {
+		i := b.indexes[j]
+		slot := edits[i].Counter.Slot()
+
+		// The state machine leaves a result zero if it has skipped the edit, for example after a split. It logs
+		// counters after their commands, so the position for the token comes from the slot.
+		if r.Outcome == 0 && r.Err == nil {
+			r.Err = w.errNotOwned(b.shard, slot)
+		} else {
+			r.Position = w.replicas.LastChange(b.shard, slot)
+		}
+		results[i] = r
+	}
+
+	if b.indexes = b.indexes[len(applied):]; len(b.indexes) > 0 {
+		b.propose(ctx, w.replicas, func() []byte { return codec.EncodeEdits(edits, b.indexes) })
+	}
 }

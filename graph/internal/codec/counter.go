@@ -49,7 +49,7 @@ func AppendCounters(
 	counters []graph.CounterValue, s *graph.Schema, key, value []byte, now int64,
 ) ([]graph.CounterValue, error) {
 	periods, isPeriods := ParsePeriodKey(key)
-	if isPeriods && !periods.isDeclared(s) {
+	if isPeriods && (periods.IsIndex() || !periods.isDeclared(s)) {
 		return counters, nil
 	}
 

@@ -25,7 +25,7 @@ const (
 	periodKeySize    = seriesPrefixSize + 4 + 8
 )
 
-// A PeriodRow identifies a row of periods.
+// A PeriodRow identifies a row of periods, or a PeriodIndex.
 type PeriodRow struct {
 	Vertex graph.Vertex
 	Metric graph.Metric
@@ -45,6 +45,9 @@ func (r PeriodRow) Period(field uint16) graph.Period { return r.First + graph.Pe
 
 // IsKept reports whether the schema has a use for the row at the given time.
 func (r PeriodRow) IsKept(s *graph.Schema, now int64) bool {
+	if r.IsIndex() {
+		return r.isDeclared(s)
+	}
 	return r.isDeclared(s) && s.PeriodsOf(r.Vertex.Type, r.Metric).Keeps(r.Period(PeriodsPerRow-1), now)
 }
 
@@ -69,10 +72,17 @@ func (r PeriodRow) AppendKey(b []byte) []byte {
 }
 
 // SpanFrom returns the key range of the rows of all vertices of a slot that have the metric and the calendar of r, and
-// that do not start before r.
+// that do not start before r. It excludes the indexes.
 func (r PeriodRow) SpanFrom(slot graph.Slot) kv.Span {
-	prefix := r.appendSeriesPrefix(nil, slot)
-	return kv.Span{Upper: kv.PrefixSpan(prefix).Upper, Lower: binary.BigEndian.AppendUint32(prefix, uint32(r.First))}
+	return kv.Span{
+		Lower: binary.BigEndian.AppendUint32(r.appendSeriesPrefix(nil, slot), uint32(r.First)),
+		Upper: binary.BigEndian.AppendUint32(r.appendSeriesPrefix(nil, slot), uint32(indexFirst)),
+	}
+}
+
+// SeriesEnd returns the key after all rows and indexes of a slot that have the metric and the calendar of r.
+func (r PeriodRow) SeriesEnd(slot graph.Slot) []byte {
+	return kv.PrefixSpan(r.appendSeriesPrefix(nil, slot)).Upper
 }
 
 // AppendPeriodRef is like AppendCounterRowRef for a counter that has a period.

@@ -37,7 +37,7 @@ type entry struct {
 
 // peak returns a bound that also holds in all later windows.
 func (e *entry) peak() graph.RankedVertex {
-	return graph.RankedVertex{ID: e.ID, Count: e.Count + e.rise}
+	return graph.RankedVertex{ID: e.ID, Count: saturatingAdd(e.Count, e.rise)}
 }
 
 func (e *entry) setExact(score graph.Score) {

@@ -51,10 +51,11 @@ func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 	vertex := graph.Vertex{Type: s.def.Vertex, ID: id}
 	if ps := s.def.Periods; ps != nil {
 		metric := graph.CounterRef{Vertex: vertex, Metric: s.def.Metric}
+		var window windowSum
 		err := s.view.ReadPeriods(metric, ps.Calendar, s.periods, func(p graph.PeriodValue) {
-			total = total.Plus(graph.ScoreOf(p.Value))
+			window = window.plus(p.Value)
 		})
-		return total, err
+		return window.score(), err
 	}
 	if s.def.Metric != 0 {
 		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
@@ -149,7 +150,7 @@ func (s viewSource) scanPeriods(
 	oldest := graph.CounterRef{Vertex: graph.Vertex{Type: s.def.Vertex}, Metric: s.def.Metric, Period: s.periods.Since}
 	first, _ := codec.PeriodRowOf(&oldest, s.def.Periods.Calendar)
 
-	scores := map[uint64]graph.Score{}
+	windows := map[uint64]windowSum{}
 	var periods []graph.CounterValue
 	err = scanRows(ctx, s.rows, first.SpanFrom(slot), func() error {
 		rows++
@@ -161,7 +162,7 @@ func (s viewSource) scanPeriods(
 		periods, err = codec.AppendCounters(periods[:0], s.view.Schema, s.rows.Key(), value, 0)
 		for _, p := range periods {
 			if c := p.Counter; s.periods.Since <= c.Period && c.Period < s.periods.Until {
-				scores[c.Vertex.ID] = scores[c.Vertex.ID].Plus(graph.ScoreOf(p.Value))
+				windows[c.Vertex.ID] = windows[c.Vertex.ID].plus(p.Value)
 			}
 		}
 		return err
@@ -170,8 +171,8 @@ func (s viewSource) scanPeriods(
 		return 0, err
 	}
 
-	for id, score := range scores { // any order: it affects only the bounds, and not the result
-		if err := s.emitIfRanked(id, score, emit); err != nil {
+	for id, window := range windows { // any order: it affects only the bounds, and not the result
+		if err := s.emitIfRanked(id, window.score(), emit); err != nil {
 			return 0, err
 		}
 	}

@@ -157,7 +157,7 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 		if c.Counter.Period < src.periods.Since {
 			return nil
 		}
-		newBound = func(n int64) int64 { return max(n, 0) + max(c.Delta, 0) }
+		newBound = func(n int64) int64 { return saturatingAdd(max(n, 0), periodGain(c)) }
 	case !def.Counts(c.List):
 		return nil
 	default:

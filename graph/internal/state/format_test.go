@@ -261,6 +261,8 @@ func addPeriodFormats(t *testing.T, line func(name string, v []byte)) {
 
 	ref := codec.AppendPeriodRef(&period, calendar, nil)
 	line("key periods", ref.Row)
+	line("key period index", codec.AppendPeriodIndexRef(&total, calendar, nil).Row)
+	line("period index", counter.AppendRow(nil, codec.PeriodIndex{{Since: 60, Until: 540}}.Fields(), 1))
 	line("field of period", []byte{byte(ref.Field)})
 	line("key receipt of period", codec.ReceiptRef(&total, codec.PeriodReceipt("r", period.Period)).Row)
 	line("cmd trim periods", codec.EncodeTrimPeriods([][]byte{ref.Row}))

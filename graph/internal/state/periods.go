@@ -9,7 +9,8 @@ import (
 )
 
 // A metric with periods has a counter for each period in which its increments do not add up to 0. An increment changes
-// that counter in the same entry as the total. See codec.PeriodRow for the layout.
+// that counter in the same entry as the total. See codec.PeriodRow for the layout, and codec.PeriodIndex for the way in
+// which the periods of one vertex are found.
 //
 // Invariant: each period that graph.Periods.Keeps has received all of its increments. An older period receives no more,
 // and no read may use it. It is deleted by a CmdTrimPeriods, for which the leader finds the rows.
@@ -43,13 +44,19 @@ func (cs *counterSet) editWithPeriods(
 		return cs.addWithPeriod(e, bounds, period, e.Value)
 	}
 
-	if effect, err = cs.editValue(e, bounds); err != nil {
+	if e.Kind != counter.Remove {
+		return cs.editValue(e, bounds)
+	}
+
+	// The index is deleted with the total, so it is read first.
+	ranges, err := cs.findPeriods(e.Counter, ps)
+	if err != nil {
 		return effect, err
 	}
-	if e.Kind != counter.Remove || effect.Outcome != counter.Applied {
-		return effect, nil
+	if effect, err = cs.editValue(e, bounds); err != nil || effect.Outcome != counter.Applied {
+		return effect, err
 	}
-	return effect, cs.removePeriods(e.Counter, ps, e.Cause)
+	return effect, cs.removePeriods(e.Counter, ps, ranges, e.Cause)
 }
 
 // addWithPeriod applies an increment of the total, and adds delta to the given period. It does both or neither.
@@ -63,7 +70,7 @@ func (cs *counterSet) addWithPeriod(
 	}
 
 	// The period can overflow before the total does, because a Put changes only one of them.
-	if sum := old.Value + delta; (sum < old.Value) != (delta < 0) {
+	if sum := old.Value + delta; (sum < old.Value) != (delta < 0) || cs.isTooLargeToSum(&period, old.Value, sum) {
 		effect.Outcome = counter.Overflow
 		return effect, nil
 	}
@@ -110,6 +117,12 @@ func (cs *counterSet) addToPeriod(c graph.CounterRef, delta int64, cause graph.C
 		return fmt.Errorf("counter %v metric %d period %v: %w", c.Vertex, c.Metric, c.Period, err)
 	}
 
+	if isNew := value == delta && delta != 0; isNew {
+		if err := cs.periodCreated(c); err != nil {
+			return err
+		}
+	}
+
 	cs.markChanged(c, value-delta, cause)
 	return cs.onMetricChanged(c, delta)
 }
@@ -141,27 +154,44 @@ func (cs *counterSet) setPeriod(c graph.CounterRef, value int64, cause graph.Cau
 }
 
 // readPeriods returns the periods of a metric that are kept and are not 0.
-func (cs *counterSet) readPeriods(c graph.CounterRef, ps *graph.Periods) (values []graph.PeriodValue, err error) {
-	stored := ps.Stored(cs.meta.clock.Now)
-	cs.work.charge(seekWork * (1 + ps.Len(stored)/codec.PeriodsPerRow))
+func (cs *counterSet) readPeriods(c graph.CounterRef, ps *graph.Periods) ([]graph.PeriodValue, error) {
+	ranges, err := cs.findPeriods(c, ps)
+	if err != nil {
+		return nil, err
+	}
+	return cs.readRanges(c, ps, ranges)
+}
 
-	for c.Period = stored.Since; c.Period < stored.Until; c.Period = ps.Next(c.Period) {
-		current, err := cs.state.Get(cs.ref(&c), cs.meta.clock.Now)
-		if err != nil {
-			return nil, err
-		}
-		if current.Exists && c.Period != 0 {
-			values = append(values, graph.PeriodValue{Period: c.Period, Value: current.Value})
+// readRanges is like readPeriods, but takes the result of findPeriods.
+func (cs *counterSet) readRanges(
+	c graph.CounterRef, ps *graph.Periods, ranges codec.PeriodIndex,
+) (values []graph.PeriodValue, err error) {
+	for _, r := range ranges {
+		cs.work.charge(seekWork * (1 + ps.Len(r)/codec.PeriodsPerRow))
+
+		for c.Period = r.Since; c.Period < r.Until; c.Period = ps.Next(c.Period) {
+			current, err := cs.state.Get(cs.ref(&c), cs.meta.clock.Now)
+			if err != nil {
+				return nil, err
+			}
+			if current.Exists && c.Period != 0 {
+				values = append(values, graph.PeriodValue{Period: c.Period, Value: current.Value})
+			}
 		}
 	}
 	return values, nil
 }
 
-// removePeriods deletes all periods of a metric.
-func (cs *counterSet) removePeriods(c graph.CounterRef, ps *graph.Periods, cause graph.Cause) error {
-	values, err := cs.readPeriods(c, ps)
+// removePeriods deletes all periods of a metric. ranges is the result of findPeriods.
+func (cs *counterSet) removePeriods(
+	c graph.CounterRef, ps *graph.Periods, ranges codec.PeriodIndex, cause graph.Cause,
+) error {
+	values, err := cs.readRanges(c, ps, ranges)
 	if err != nil {
 		return err
+	}
+	if cs.meta.featureLevel >= boundedEditsLevel {
+		cs.work.charge(seekWork * len(values))
 	}
 
 	for _, v := range values {
@@ -192,7 +222,7 @@ func (cs *counterSet) applyTrimPeriods(keys [][]byte) error {
 			continue
 		}
 
-		end := counter.Ref{Slot: uint16(slot), Row: key, Field: codec.PeriodsPerRow}
+		end := counter.Ref{Slot: uint16(slot), Row: key, Field: max(codec.PeriodsPerRow, codec.MaxIndexRanges)}
 		if err := cs.state.RemoveFieldsBefore(end); err != nil {
 			return err
 		}

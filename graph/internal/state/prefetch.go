@@ -211,7 +211,9 @@ func (p planner) metric(e *graph.CounterEdit) {
 	}
 
 	if def.Periods != nil {
-		p.counter(periodOfEdit(e, def.Periods, p.View.Now))
+		period := periodOfEdit(e, def.Periods, p.View.Now)
+		p.counter(period)
+		p.periodIndex(period, def.Periods)
 	}
 	for _, d := range def.SummedBy {
 		if p.View.Totals.Has(d.Over, graph.In) {
@@ -267,6 +269,19 @@ func (p planner) counter(c graph.CounterRef) {
 		p.counterRow(codec.AppendCounterKey(buf[:0], &c))
 	} else if ps := p.View.Schema.PeriodsOf(c.Vertex.Type, c.Metric); ps != nil {
 		p.counterRow(codec.AppendPeriodRef(&c, ps.Calendar, buf[:0]).Row)
+	}
+}
+
+// periodIndex plans the read of an index for an edit of the period c. A period whose row is cached usually exists, and
+// an increment of it does not need the index.
+func (p planner) periodIndex(c graph.CounterRef, ps *graph.Periods) {
+	if p.View.FeatureLevel < codec.PeriodIndexLevel || !p.wants(prefetch.Counters, c.Slot()) {
+		return
+	}
+
+	var buf [64]byte
+	if !p.View.Publisher().HasCounterRow(codec.AppendPeriodRef(&c, ps.Calendar, buf[:0]).Row) {
+		p.counterRow(codec.AppendPeriodIndexRef(&c, ps.Calendar, buf[:0]).Row)
 	}
 }
 

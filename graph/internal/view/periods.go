@@ -8,8 +8,57 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-// ReadPeriods calls fn with each period of r, oldest first. c is a metric that has the given calendar.
+// ReadPeriods calls fn with each period of r that is not 0, oldest first. c is a metric that has the given calendar.
 func (v *View) ReadPeriods(
+	c graph.CounterRef, calendar graph.Calendar, r graph.PeriodRange, fn func(graph.PeriodValue),
+) error {
+	var buf [4]graph.PeriodRange
+	ranges, err := v.findPeriods(buf[:0], c, calendar, r)
+	if err != nil {
+		return err
+	}
+
+	for _, part := range ranges {
+		if err := v.readRange(c, calendar, part, fn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findPeriods appends the parts of r in which c may have periods to x, which must be empty.
+func (v *View) findPeriods(
+	x codec.PeriodIndex, c graph.CounterRef, calendar graph.Calendar, r graph.PeriodRange,
+) (codec.PeriodIndex, error) {
+	// A derived counter has no index, and can have periods without a total.
+	if def, ok := v.Schema.MetricByID(c.Vertex.Type, c.Metric); !ok || def.Derived {
+		return append(x, r), nil
+	}
+
+	if v.FeatureLevel >= codec.PeriodIndexLevel {
+		var keyBuf, rowBuf [96]byte
+		index, err := v.counterRow(rowBuf[:0], &c, codec.AppendPeriodIndexRef(&c, calendar, keyBuf[:0]).Row)
+		if err != nil {
+			return nil, err
+		}
+
+		for field := range uint16(index.Fields()) {
+			x = x.AppendField(index.Get(field, v.Now).Value)
+		}
+		if index.Fields() > 0 {
+			return x.Within(r), nil
+		}
+	}
+
+	total, err := v.Counter(&c)
+	if err != nil || !total.Exists {
+		return nil, err
+	}
+	return append(x, r), nil
+}
+
+// readRange is like ReadPeriods, but reads every row of r.
+func (v *View) readRange(
 	c graph.CounterRef, calendar graph.Calendar, r graph.PeriodRange, fn func(graph.PeriodValue),
 ) error {
 	var keyBuf, rowBuf [96]byte
@@ -21,7 +70,9 @@ func (v *View) ReadPeriods(
 		}
 
 		for field := ref.Field; field < codec.PeriodsPerRow && c.Period < r.Until; field++ {
-			fn(graph.PeriodValue{Period: c.Period, Value: row.Get(field, v.Now).Value})
+			if value := row.Get(field, v.Now).Value; value != 0 {
+				fn(graph.PeriodValue{Period: c.Period, Value: value})
+			}
 			c.Period = calendar.Next(c.Period)
 		}
 	}
@@ -52,7 +103,7 @@ func (v *View) FindExpiredPeriods(from []byte, now int64, limit int) (keys [][]b
 		case !isPeriod:
 			ok = it.SeekGE(codec.SlotPeriodPrefix(slot + 1))
 		case row.IsKept(v.Schema, now):
-			ok = it.SeekGE(row.SpanFrom(graph.Slot(slot)).Upper)
+			ok = it.SeekGE(row.SeriesEnd(graph.Slot(slot)))
 		default:
 			keys = append(keys, bytes.Clone(it.Key()))
 			ok = it.Next()

@@ -1,0 +1,49 @@
+package ranking
+
+import (
+	"math"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// A windowSum adds up the periods of one vertex. Each of them can have any value, so it must not wrap around.
+type windowSum struct {
+	sum  graph.Total
+	peak int64 // of the positive periods, up to math.MaxInt64
+}
+
+func (w windowSum) plus(value int64) windowSum {
+	w.sum.Add(value)
+	w.peak = saturatingAdd(w.peak, max(value, 0))
+	return w
+}
+
+// score returns the sum, limited to the range from 0 to math.MaxInt64. No ranking includes a lower count.
+func (w windowSum) score() graph.Score {
+	sum, fits := w.sum.Int64()
+	if !fits && w.sum.High >= 0 {
+		sum = math.MaxInt64
+	}
+
+	sum = max(sum, 0)
+	return graph.Score{Sum: sum, Penalty: w.peak - sum}
+}
+
+// periodGain returns how much a change has raised a period, up to math.MaxInt64.
+func periodGain(c *graph.Change) int64 {
+	switch before := c.Value - c.Delta; { // Delta may have wrapped around, but the former value is still exact.
+	case c.Value <= before:
+		return 0
+	case c.Delta < 0:
+		return math.MaxInt64
+	}
+	return c.Delta
+}
+
+// saturatingAdd returns n + gain, up to math.MaxInt64.
+func saturatingAdd(n, gain int64) int64 {
+	if gain > 0 && n > math.MaxInt64-gain {
+		return math.MaxInt64
+	}
+	return n + gain
+}
