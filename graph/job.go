@@ -21,6 +21,13 @@ const (
 	VertexUnhiding                    // the vertex's edges are being made visible again
 )
 
+// These states are never stored, and clients do not see them. They tell the shard of an edge's source about a clear of
+// the destination's incoming edges; see Mutation.DstState.
+const (
+	VertexClearing      VertexState = 0xfd // the job may cover the stored edge
+	VertexClearingWrite VertexState = 0xfe // the job also covers the time of the write
+)
+
 // VertexNotLocal is returned in place of a state if the node does not lead the vertex's shard.
 const VertexNotLocal VertexState = 0xff
 
@@ -58,7 +65,9 @@ type Clear struct {
 type JobRequest struct {
 	Op     VertexOp
 	Vertex Vertex
-	Clear  Clear // for VertexClear; with VertexGet, a Type limits the result to a clear of that type
+	// Clear is for VertexClear. With VertexGet, a Type limits the result to a clear of that type, and an Until further
+	// limits it to one whose period overlaps the given one.
+	Clear Clear
 	// Caller names the API key that starts the job. The job counts toward that key's share of the shard's jobs.
 	Caller string
 	// ID, if set, makes every attempt return the result of the first one. Repeating an operation without it is

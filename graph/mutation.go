@@ -129,6 +129,7 @@ const (
 	RejectedNewLabel    // reported to clients as an InvalidError
 	RejectedEarlyExpiry // reported to clients as an InvalidError
 	RejectedTooLarge    // reported to clients as an InvalidError
+	RejectedBusy        // reported to clients as ErrVertexBusy
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or

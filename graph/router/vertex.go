@@ -104,8 +104,8 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	return all, nil
 }
 
-// withDestinationStates returns ms with DstState set for each destination vertex that is hidden or
-// being deleted. A mutation is applied by its source vertex's shard, which cannot see the state of
+// withDestinationStates returns ms with DstState set for each destination vertex that is hidden, or is
+// being deleted or cleared. A mutation is applied by its source vertex's shard, which cannot see the state of
 // vertices on other shards. Rejecting the mutation is still left to that shard, because only it
 // knows whether the mutation is a retry or the edge already exists. The check can miss a job that has
 // just started, and is skipped if the destination's shard is unreachable. That shard then hides or
@@ -135,6 +135,7 @@ func (r *Router) withDestinationStates(
 	for i := range ms {
 		ms[i].DstState = states[destination(s, &ms[i])]
 	}
+	r.compareWithClears(ctx, s, ms)
 	return ms, nil
 }
 
@@ -146,15 +147,15 @@ func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 // stateCheckTimeout keeps a write from waiting for a destination shard that has no leader.
 const stateCheckTimeout = 250 * time.Millisecond
 
-// verticesToCheck returns the destination vertices of the edges that ms adds, if their state must
-// be read from a shard leader. local holds the vertices that a local replica shows as hidden or
-// being deleted. remote holds the vertices whose shard has no up-to-date replica on this node.
+// verticesToCheck returns the destination vertices of the edges that ms writes, if their state must
+// be read from a shard leader. local holds the vertices that a local replica shows as hidden, or as
+// being deleted or cleared. remote holds the vertices whose shard has no up-to-date replica on this node.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
 	now := r.marks.now()
 	hasReplica := map[uint32]bool{}
 	seen := map[graph.Vertex]bool{}
 	for i := range ms {
-		if !ms[i].Op.MayAdd() {
+		if ms[i].Op == graph.OpDelete {
 			continue
 		}
 		v := destination(s, &ms[i])
@@ -171,7 +172,7 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 
 		switch {
 		case here:
-			if state := r.cfg.Local.LocalVertexState(v); state == graph.VertexDeleting || state.HidesEdges() {
+			if state := r.cfg.Local.LocalVertexState(v); state != graph.VertexActive && state != graph.VertexUnhiding {
 				local = append(local, v)
 				seen[v] = true
 			}

@@ -90,7 +90,7 @@ func (r *Reader) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]
 	for i := range reqs {
 		id := r.meta.ShardOf(graph.SlotOf(reqs[i].Vertex))
 		if failures[id] == nil {
-			results[i].Job, failures[id] = r.getVertexJob(ctx, tx, reqs[i].Vertex, reqs[i].Clear.Type)
+			results[i].Job, failures[id] = r.getVertexJob(ctx, tx, reqs[i].Vertex, reqs[i].Clear)
 		}
 		results[i].Err = failures[id]
 	}
@@ -98,7 +98,7 @@ func (r *Reader) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]
 }
 
 func (r *Reader) getVertexJob(
-	ctx context.Context, tx *readTxn, vertex graph.Vertex, t graph.EdgeType,
+	ctx context.Context, tx *readTxn, vertex graph.Vertex, c graph.Clear,
 ) (graph.VertexJob, error) {
 	v, err := tx.vertexView(ctx, vertex)
 	if err != nil {
@@ -106,13 +106,18 @@ func (r *Reader) getVertexJob(
 	}
 
 	mark, err := v.Mark(vertex)
-	if t == 0 {
+	if c.Type == 0 {
 		return mark.Describe(vertex), err
 	}
 
-	def, ok := r.meta.Schema().EdgeTypeByID(t)
+	def, ok := r.meta.Schema().EdgeTypeByID(c.Type)
 	if !ok {
 		return graph.VertexJob{}, graph.ErrSchemaChanged
+	}
+
+	isDisjoint := c.Until <= mark.Clear.Since || mark.Clear.Until <= c.Since
+	if c.Until != 0 && isDisjoint {
+		mark.Clear = graph.Clear{}
 	}
 	return mark.DescribeClear(vertex, def), err
 }
@@ -120,7 +125,7 @@ func (r *Reader) getVertexJob(
 // maxMarksBytes limits the filters in one result of VertexStates. The caller requests the others again.
 const maxMarksBytes = 4 * graph.MaxVertexFilterBytes
 
-// VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does
+// VertexStates sets states[i] to the graph.Mutation.DstState of vertices[i], or to VertexNotLocal if this node does
 // not lead its shard. It returns the marks of those shards that it has read and that are in wantMarks.
 func (r *Reader) VertexStates(
 	ctx context.Context, vertices []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
@@ -158,7 +163,7 @@ func (r *Reader) VertexStates(
 		if err != nil {
 			return nil, err
 		}
-		states[i] = mark.State
+		states[i] = mark.StateAsDestination(v.Schema)
 	}
 	return marks, nil
 }
@@ -219,7 +224,7 @@ func (r *Reader) localView(vertex graph.Vertex) *view.View {
 	return nil
 }
 
-// LocalVertexState returns the state of a vertex in the local replica, or VertexActive if it is unknown.
+// LocalVertexState is like VertexStates for the local replica. It returns VertexActive if the state is unknown.
 func (r *Reader) LocalVertexState(vertex graph.Vertex) graph.VertexState {
 	// Every add gets here, and acquiring a view would make all cores write to its reference count.
 	rep := r.replicas.Get(r.meta.ShardOf(graph.SlotOf(vertex)))
@@ -233,7 +238,7 @@ func (r *Reader) LocalVertexState(vertex graph.Vertex) graph.VertexState {
 	if v := r.localView(vertex); v != nil {
 		defer v.Release()
 		if mark, err := v.Mark(vertex); err == nil {
-			return mark.State
+			return mark.StateAsDestination(v.Schema)
 		}
 	}
 	return graph.VertexActive

@@ -253,6 +253,8 @@ func (c *mutateCall) rejection(shard uint32, i int, effect codec.MutationEffect)
 		return graph.ErrDeleting
 	case graph.RejectedHidden:
 		return graph.ErrHidden
+	case graph.RejectedBusy:
+		return fmt.Errorf("a running clear of the list would delete the edge: %w", graph.ErrVertexBusy)
 	case graph.RejectedLoading:
 		return graph.ErrLoading
 	case graph.RejectedIDReused:

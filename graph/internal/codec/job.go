@@ -82,6 +82,25 @@ func (m *Mark) Running() bool {
 // Clearing reports whether the vertex has an unfinished clear job.
 func (m *Mark) Clearing() bool { return m.Clear.Type != 0 }
 
+// Clears reports whether the job clears the vertex's edges that have the given type, direction and time.
+func (m *Mark) Clears(def *graph.EdgeTypeDef, dir graph.Direction, time int64) bool {
+	return m.Clearing() && def.HasVariant(m.Clear.Type) && m.Clear.Dir == dir &&
+		m.Clear.Since <= time && time < m.Clear.Until
+}
+
+// StateAsDestination returns the graph.Mutation.DstState for the edges that lead to the vertex.
+func (m *Mark) StateAsDestination(schema *graph.Schema) graph.VertexState {
+	if m.State != graph.VertexActive || !m.Clearing() {
+		return m.State
+	}
+
+	def, ok := schema.EdgeTypeByID(m.Clear.Type)
+	if ok && (m.Clear.Dir == graph.In || def.Symmetric) {
+		return graph.VertexClearing
+	}
+	return m.State
+}
+
 // ListsToScan returns the edge lists that the job must scan, in order. For
 // each edge type, the lists of hidden edges come first. Hiding an edge moves it to one of those
 // lists, so scanning them later would visit the edge twice.

@@ -156,6 +156,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		views:       m.views,
 		meta:        m.meta,
 		log:         m.log,
+		marks:       m.marks,
 		work:        &m.work,
 	}
 

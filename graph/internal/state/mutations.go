@@ -223,6 +223,11 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	if err != nil {
 		return effect, err
 	}
+	if outcome == 0 {
+		if outcome, err = ew.checkJobs(&d, mu); err != nil {
+			return effect, err
+		}
+	}
 	if outcome != 0 {
 		return codec.MutationEffect{Outcome: outcome, PreviousLabel: previous}, nil
 	}
@@ -285,6 +290,8 @@ func (ew *edgeWriter) applyDraft(d *edgeDraft, mu *graph.Mutation) (codec.Mutati
 	switch {
 	case d.op == graph.OpDelete, d.op == graph.OpToggle && d.visible:
 		return effectOf(ew.delete(f, deletion{time: d.edge.Time, cause: mu.Cause}))
+	case mu.Op != graph.OpDelete && ew.hasExpired(d):
+		return effectOf(ew.applyExpired(d, mu))
 	case d.op == graph.OpUpdate && mu.Op == graph.OpDelete && d.hidden: // The delete removes only some labels.
 		return effectOf(graph.Changed, ew.setHiddenProps(f, d.edge.Props))
 	case d.op == graph.OpUpdate, d.op == graph.OpUpsert && d.visible:

@@ -1,0 +1,203 @@
+package store_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// A stalledJobs is a cluster of two nodes whose jobs do not end, because the nodes cannot reach each other's shards.
+// Its router is on node 0.
+type stalledJobs struct {
+	t      *testing.T
+	pair   *storetest.Pair
+	router *router.Router
+}
+
+func newStalledJobs(t *testing.T) *stalledJobs {
+	pair := storetest.NewPair(t)
+	for _, n := range pair.Nodes {
+		n.RaiseLevel(graph.CurrentFeatureLevel)
+	}
+
+	config := pair.Configs[0]
+	config.StateCheckTimeout = time.Minute // A check must not time out on a busy machine.
+	fail := func() error { return graph.ErrUnreachable }
+	pair.Fail.Store(&fail)
+	return &stalledJobs{t: t, pair: pair, router: router.New(config)}
+}
+
+// vertexIn returns a vertex of the given shard.
+func (s *stalledJobs) vertexIn(t graph.VertexType, shard uint32) graph.Vertex {
+	slots := s.pair.Nodes[0].Store.Meta().Owners().OfShard(shard)
+	return graph.Vertex{Type: t, ID: graphtest.IDInSlots(t, slots.First, slots.Last, 1)}
+}
+
+func (s *stalledJobs) start(req graph.JobRequest) {
+	s.t.Helper()
+	_, err := storetest.VertexJob(s.t.Context(), s.router, req)
+	graphtest.Must(s.t, err)
+}
+
+func (s *stalledJobs) write(m graph.Mutation) error {
+	s.t.Helper()
+	results, _, err := s.router.Mutate(s.t.Context(), []graph.Mutation{m}, graph.WaitForward)
+	graphtest.Must(s.t, err)
+	return results[0].Err
+}
+
+func TestWriteThatAClearWouldDeleteIsRefused(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		noteShard uint32
+		dir       graph.Direction
+	}{
+		"outgoing":                  {1, graph.Out},
+		"incoming, same shard":      {0, graph.In},
+		"incoming, same node":       {2, graph.In},
+		"incoming, on another node": {1, graph.In},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStalledJobs(t)
+			user, note := s.vertexIn(1, 0), s.vertexIn(2, c.noteShard)
+			like, favorite := s.pair.Nodes[0].EdgeType("like"), s.pair.Nodes[0].EdgeType("favorite")
+			ago := func(d time.Duration) int64 { return time.Now().Add(-d).UnixMicro() }
+
+			cleared := note
+			if c.dir == graph.Out {
+				cleared = user
+			}
+			period := graph.Clear{Type: like, Dir: c.dir, Since: ago(2 * time.Hour)}
+			s.start(graph.JobRequest{Op: graph.VertexClear, Vertex: cleared, Clear: period})
+
+			for i, step := range []struct {
+				op   graph.Op
+				t    graph.EdgeType
+				time int64
+				want error
+			}{
+				{graph.OpAdd, like, ago(time.Hour), graph.ErrVertexBusy},
+				{graph.OpAdd, favorite, ago(time.Hour), nil},
+				{graph.OpAdd, favorite, 0, nil},
+				{graph.OpAdd, like, ago(3 * time.Hour), nil},
+				{graph.OpUpdate, like, ago(time.Hour), graph.ErrVertexBusy},
+				{graph.OpUpsert, like, 0, nil},
+				{graph.OpDelete, like, 0, nil},
+				{graph.OpAdd, like, 0, nil},
+			} {
+				m := graph.Mutation{Op: step.op, Type: step.t, Src: user.ID, Dst: note.ID, Time: step.time}
+				if err := s.write(m); !errors.Is(err, step.want) {
+					t.Errorf("step %d: got %v, want %v", i, err, step.want)
+				}
+			}
+
+			s.pair.Fail.Store(nil)
+			for _, n := range s.pair.Nodes {
+				waitForJobs(n)
+			}
+			if !s.pair.Nodes[0].Has(like, user.ID, note.ID) {
+				t.Error("the clear has deleted the last add")
+			}
+		})
+	}
+}
+
+func TestWriteOfEdgeThatAJobHasNotReachedIsRefused(t *testing.T) {
+	t.Parallel()
+	for op, want := range map[graph.VertexOp]error{
+		graph.VertexClear:  graph.ErrVertexBusy,
+		graph.VertexDelete: graph.ErrDeleting,
+	} {
+		s := newStalledJobs(t)
+		user, note := s.vertexIn(1, 0), s.vertexIn(2, 1)
+		like := s.pair.Nodes[0].EdgeType("like")
+
+		// The router is bypassed, so that it does not remember the note as active.
+		add := []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: user.ID, Dst: note.ID}}
+		_, _, err := s.pair.Nodes[0].Store.Mutate(t.Context(), add, graph.WaitForward)
+		graphtest.Must(t, err)
+
+		req := graph.JobRequest{Op: op, Vertex: note}
+		if op == graph.VertexClear {
+			req.Clear = graph.Clear{Type: like, Dir: graph.In}
+		}
+		s.start(req)
+
+		for _, m := range []graph.Mutation{{Op: graph.OpAdd}, {Op: graph.OpUpdate, Keep: graph.FieldTime}} {
+			m.Type, m.Src, m.Dst = like, user.ID, note.ID
+			if err := s.write(m); !errors.Is(err, want) {
+				t.Errorf("job %d, operation %d: got %v, want %v", op, m.Op, err, want)
+			}
+		}
+	}
+}
+
+func TestIncrementOfVertexThatIsBeingDeletedIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newStalledJobs(t)
+	views := graph.CounterRef{Vertex: s.vertexIn(2, 0), Metric: 1}
+	edit := func(kind counter.EditKind, requestID string) error {
+		e := graph.CounterEdit{Counter: views, Kind: kind, Value: 1, ID: graph.WriteID{Request: requestID}}
+		results, err := s.router.EditCounters(t.Context(), []graph.CounterEdit{e})
+		graphtest.Must(t, err)
+		return results[0].Err
+	}
+
+	graphtest.Must(t, edit(counter.Add, "before"))
+	s.start(graph.JobRequest{Op: graph.VertexDelete, Vertex: views.Vertex})
+
+	for i, step := range []struct {
+		kind      counter.EditKind
+		requestID string
+		want      error
+	}{
+		{counter.Add, "", graph.ErrDeleting},
+		{counter.Put, "during", graph.ErrDeleting},
+		{counter.Add, "before", nil},
+		{counter.Remove, "", nil},
+	} {
+		if err := edit(step.kind, step.requestID); !errors.Is(err, step.want) {
+			t.Errorf("step %d: got %v, want %v", i, err, step.want)
+		}
+	}
+}
+
+func TestEdgeThatHasExpiredIsNotCreated(t *testing.T) {
+	t.Parallel()
+	n := newClockedNode(t, `
+vertices: [{name: user}, {name: story}]
+edges:
+  - {name: view, from: user, to: story, ttl: 24h}
+  - {name: pin, from: user, to: story, ttl: 24h, conflicts: {by_time: 7d}}`, 1)
+	n.RaiseLevel(graph.CurrentFeatureLevel)
+	late := n.now().Add(-2 * oneDay).UnixMicro()
+	view, pin := n.EdgeType("view"), n.EdgeType("pin")
+
+	for i, step := range []struct {
+		op              graph.Op
+		t               graph.EdgeType
+		time            int64
+		changed, exists bool
+	}{
+		{graph.OpAdd, view, late, false, false},
+		{graph.OpUpsert, view, late, false, false},
+		{graph.OpToggle, view, late, false, false},
+		{graph.OpAdd, view, 0, true, true},
+		{graph.OpUpsert, view, late, false, true},
+		{graph.OpAdd, pin, late, false, false},
+		{graph.OpAdd, pin, 0, true, true},
+	} {
+		res := n.Mutate(graph.Mutation{Op: step.op, Type: step.t, Src: 1, Dst: 2, Time: step.time})[0]
+		exists := n.Has(step.t, 1, 2)
+		if res.Changed != step.changed || res.Created != step.changed || exists != step.exists {
+			t.Errorf("step %d: got %+v and exists = %v, want %+v", i, res, exists, step)
+		}
+	}
+	n.Check()
+}
