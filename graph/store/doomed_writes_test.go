@@ -189,13 +189,14 @@ edges:
 		{graph.OpUpsert, view, late, false, false},
 		{graph.OpToggle, view, late, false, false},
 		{graph.OpAdd, view, 0, true, true},
-		{graph.OpUpsert, view, late, false, true},
+		{graph.OpAdd, view, late, false, true},
+		{graph.OpUpsert, view, late, true, false},
 		{graph.OpAdd, pin, late, false, false},
 		{graph.OpAdd, pin, 0, true, true},
 	} {
 		res := n.Mutate(graph.Mutation{Op: step.op, Type: step.t, Src: 1, Dst: 2, Time: step.time})[0]
 		exists := n.Has(step.t, 1, 2)
-		if res.Changed != step.changed || res.Created != step.changed || exists != step.exists {
+		if res.Changed != step.changed || res.Created != (step.changed && step.exists) || exists != step.exists {
 			t.Errorf("step %d: got %+v and exists = %v, want %+v", i, res, exists, step)
 		}
 	}

@@ -90,9 +90,9 @@ func (ew *edgeWriter) applyExpired(d *edgeDraft, mu *graph.Mutation) (graph.Outc
 	case mu.Op == graph.OpUpdate:
 		return graph.RejectedPastExpiry, nil
 
-	case d.def.ConflictWindow > 0:
-		// The write has won against the stored edge. Had it arrived in time, it would have replaced that and expired.
-		return ew.delete(d.forwardEdge, deletion{time: d.edge.Time, cause: graph.CauseExpiry})
+	case d.def.ConflictWindow > 0, d.op == graph.OpUpsert && d.visible:
+		// Had the write arrived in time, it would have replaced the stored edge, and then expired.
+		return ew.delete(d.forwardEdge, deletion{time: d.edge.Time, cause: mu.Cause})
 	}
 	return graph.Unchanged, nil
 }
