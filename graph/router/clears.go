@@ -4,9 +4,31 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
+
+// awaitClears waits until all nodes know of the new jobs that clear incoming edges. Another node could otherwise accept
+// a write that follows this call, and the job would delete it. The jobs have started, so a short deadline only
+// shortens the wait.
+func (r *Router) awaitClears(ctx context.Context, reqs []graph.JobRequest, results []graph.JobResult) {
+	for i, req := range reqs {
+		def, ok := r.meta.Schema().EdgeTypeByID(req.Clear.Type)
+		clearsIncoming := ok && (req.Clear.Dir == graph.In || def.Symmetric)
+		if !clearsIncoming || results[i].Err != nil {
+			continue
+		}
+
+		delay := r.cfg.Local.MarkDelay()
+		if end, ok := ctx.Deadline(); ok {
+			delay = min(delay, time.Until(end)/2)
+		}
+		_ = wait.Sleep(ctx, delay)
+		return
+	}
+}
 
 // compareWithClears refines the DstState of each mutation whose destination has the state graph.VertexClearing. That
 // state says neither which edges the job clears nor which times, so the destination's leader is asked about both.
@@ -23,11 +45,11 @@ func (r *Router) compareWithClears(ctx context.Context, s *graph.Schema, ms []gr
 		var questions []graph.JobRequest
 		for _, i := range part {
 			m := &ms[i]
-			time := cmp.Or(m.Time, now)
+			at := cmp.Or(m.Time, now)
 			anyTime := graph.JobRequest{Vertex: destination(s, m), Clear: graph.Clear{Type: m.Type}}
 			ownTime := anyTime
-			ownTime.Clear.Since = time
-			ownTime.Clear.Until = time + 1
+			ownTime.Clear.Since = at
+			ownTime.Clear.Until = at + 1
 			questions = append(questions, anyTime, ownTime)
 		}
 

@@ -30,6 +30,8 @@ type Local interface {
 	LeaderOf(shard uint32) string
 	// LocalVertexState returns the state of a vertex in the local replica, which may be stale.
 	LocalVertexState(v graph.Vertex) graph.VertexState
+	// MarkDelay returns the time after which all nodes know of a new vertex job.
+	MarkDelay() time.Duration
 }
 
 // Config configures a Router.

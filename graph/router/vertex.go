@@ -19,7 +19,12 @@ func (r *Router) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]gra
 	if reqs[0].Op == graph.VertexGet {
 		return r.getVertexJobs(ctx, reqs)
 	}
-	return r.startVertexJobs(ctx, reqs)
+
+	results, err := r.startVertexJobs(ctx, reqs)
+	if err == nil {
+		r.awaitClears(ctx, reqs, results)
+	}
+	return results, err
 }
 
 func (r *Router) startVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {

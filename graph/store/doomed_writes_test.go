@@ -17,6 +17,7 @@ import (
 type stalledJobs struct {
 	t      *testing.T
 	pair   *storetest.Pair
+	config router.Config
 	router *router.Router
 }
 
@@ -30,7 +31,7 @@ func newStalledJobs(t *testing.T) *stalledJobs {
 	config.StateCheckTimeout = time.Minute // A check must not time out on a busy machine.
 	fail := func() error { return graph.ErrUnreachable }
 	pair.Fail.Store(&fail)
-	return &stalledJobs{t: t, pair: pair, router: router.New(config)}
+	return &stalledJobs{t: t, pair: pair, config: config, router: router.New(config)}
 }
 
 // vertexIn returns a vertex of the given shard.
@@ -118,16 +119,14 @@ func TestWriteOfEdgeThatAJobHasNotReachedIsRefused(t *testing.T) {
 		user, note := s.vertexIn(1, 0), s.vertexIn(2, 1)
 		like := s.pair.Nodes[0].EdgeType("like")
 
-		// The router is bypassed, so that it does not remember the note as active.
-		add := []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: user.ID, Dst: note.ID}}
-		_, _, err := s.pair.Nodes[0].Store.Mutate(t.Context(), add, graph.WaitForward)
-		graphtest.Must(t, err)
-
-		req := graph.JobRequest{Op: op, Vertex: note}
+		// The router now remembers that the note has no job. A clear waits until it has forgotten that.
+		graphtest.Must(t, s.write(graph.Mutation{Op: graph.OpAdd, Type: like, Src: user.ID, Dst: note.ID}))
 		if op == graph.VertexClear {
-			req.Clear = graph.Clear{Type: like, Dir: graph.In}
+			s.start(graph.JobRequest{Op: op, Vertex: note, Clear: graph.Clear{Type: like, Dir: graph.In}})
+		} else {
+			s.start(graph.JobRequest{Op: op, Vertex: note})
+			s.router = router.New(s.config)
 		}
-		s.start(req)
 
 		for _, m := range []graph.Mutation{{Op: graph.OpAdd}, {Op: graph.OpUpdate, Keep: graph.FieldTime}} {
 			m.Type, m.Src, m.Dst = like, user.ID, note.ID

@@ -125,6 +125,7 @@ type Store struct {
 
 	meta       *graph.Metadata
 	reconciler *reconciler
+	jobs       *jobWorker
 	ctx        context.Context
 	cancel     context.CancelFunc
 	wg         sync.WaitGroup
@@ -224,9 +225,9 @@ func (s *Store) start(cfg *Config) error {
 		return err
 	}
 
-	jobs := newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
+	s.jobs = newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
 	for _, run := range []func(context.Context){
-		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Uploader.run,
+		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, s.jobs.run, s.Snapshots.Run, s.Uploader.run,
 		s.rankings.Run,
 	} {
 		s.wg.Go(func() { run(s.ctx) })

@@ -27,6 +27,14 @@ func (s *Store) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]grap
 	return s.Writer.startVertexJobs(ctx, reqs)
 }
 
+// MarkDelay returns the time after which all nodes know of a new vertex job.
+func (s *Store) MarkDelay() time.Duration {
+	if !s.jobs.hasPeers() {
+		return 0
+	}
+	return s.jobs.markDelay
+}
+
 func (w *Writer) startVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
 	if err := w.admit(ctx, reqs[0].Op == graph.VertexDelete || reqs[0].Op == graph.VertexClear); err != nil {
 		return nil, err
