@@ -61,7 +61,7 @@ var (
 	ErrDeleting = errors.New("the vertex is being deleted; nothing was changed")
 	// ErrHidden means that the source or destination vertex of a new edge is hidden.
 	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
-	// ErrVertexBusy means that a job cannot start, because the vertex has a different one.
+	// ErrVertexBusy means that the job of a vertex conflicts with another job, or would delete a written edge.
 	ErrVertexBusy = errors.New("the vertex has another job; wait for it to finish and try again")
 	// ErrTooManyJobs means that a shard has no room for another vertex job of the caller.
 	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden, unhidden or cleared")

@@ -115,8 +115,9 @@ type GraphClient interface {
 	UnhideVertex(ctx context.Context, in *UnhideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Deletes the edges in one list of a vertex, including hidden ones.
 	//
-	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
-	// vertex stays writable. The call fails with VERTEX_BUSY if the vertex has a different job.
+	// It starts a background job, and does not wait for its end. Use GetVertexJob to follow the progress.
+	// The call fails with VERTEX_BUSY if the vertex has a different job. So does a write of an edge that the
+	// job would delete.
 	ClearEdges(ctx context.Context, in *ClearEdgesRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Returns the state of a vertex, or of a list of vertices, and the progress of its job.
 	GetVertexJob(ctx context.Context, in *GetVertexJobRequest, opts ...grpc.CallOption) (*VertexJob, error)
@@ -451,8 +452,9 @@ type GraphServer interface {
 	UnhideVertex(context.Context, *UnhideVertexRequest) (*VertexJob, error)
 	// Deletes the edges in one list of a vertex, including hidden ones.
 	//
-	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
-	// vertex stays writable. The call fails with VERTEX_BUSY if the vertex has a different job.
+	// It starts a background job, and does not wait for its end. Use GetVertexJob to follow the progress.
+	// The call fails with VERTEX_BUSY if the vertex has a different job. So does a write of an edge that the
+	// job would delete.
 	ClearEdges(context.Context, *ClearEdgesRequest) (*VertexJob, error)
 	// Returns the state of a vertex, or of a list of vertices, and the progress of its job.
 	GetVertexJob(context.Context, *GetVertexJobRequest) (*VertexJob, error)

@@ -175,7 +175,7 @@ func (p *preparedEdit) Finish() (any, error) {
 	result := graph.EditsToken(p.edit[:], p.result[:])
 	if e.Kind == counter.Add && errors.Is(r.Err, graph.ErrOverflow) {
 		return nil, rpcerr.WithMetadata(r.Err, "field", "increment.delta",
-			"limit", "a sum of -9223372036854775808 to 9223372036854775807")
+			"limit", "a sum that fits in 64 bits, or from -10^13 to 10^13 if a derived counter sums the metric")
 	}
 	if r.Err != nil {
 		return nil, p.fields.rename(r.Err)

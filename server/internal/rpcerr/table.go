@@ -106,7 +106,7 @@ var rules = []rule{
 
 	// The edge to get or update does not exist.
 	{graph.ErrNoEdge, "EDGE_NOT_FOUND", codes.NotFound, never, short},
-	// The sum does not fit in 64 bits.
+	// The sum does not fit in 64 bits, or a metric that a derived counter sums would exceed 10^13 in magnitude.
 	{graph.ErrOverflow, "OVERFLOW", codes.OutOfRange, never, short},
 	// The counter is derived from edges, so it is read-only.
 	{graph.ErrDerived, "DERIVED_METRIC", codes.FailedPrecondition, never, short},
@@ -139,11 +139,12 @@ var rules = []rule{
 	{graph.ErrDiskFull, "DISK_FULL", codes.ResourceExhausted, muchLater, short},
 	// The shard cannot be split at that slot.
 	{graph.ErrSplitRejected, "SPLIT_REJECTED", codes.FailedPrecondition, never, short},
-	// A vertex of the edge is being deleted.
+	// A vertex of the edge, or the vertex of the metric, is being deleted.
 	{graph.ErrDeleting, "VERTEX_DELETING", codes.FailedPrecondition, never, short},
 	// A vertex of the new edge is hidden.
 	{graph.ErrHidden, "VERTEX_HIDDEN", codes.FailedPrecondition, never, short},
-	// The vertex has a job that conflicts with the requested one. Wait for it to finish.
+	// The vertex has a job that conflicts with the requested one, or that would delete the written edge. Wait
+	// for it to finish.
 	{graph.ErrVertexBusy, "VERTEX_BUSY", codes.FailedPrecondition, never, short},
 	// The API key has used up its share of the shard's 25,000 vertex jobs. Each vertex of a list counts. A key must
 	// leave an eighth as many free as it holds, so one key can run 22,223 jobs. The message names the key that has
