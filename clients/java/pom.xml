@@ -51,6 +51,16 @@
     <junit.version>6.1.3</junit.version>
   </properties>
 
+  <!-- Only the compiler needs these annotations, so applications do not inherit them. -->
+  <dependencies>
+    <dependency>
+      <groupId>org.jspecify</groupId>
+      <artifactId>jspecify</artifactId>
+      <version>1.0.1</version>
+      <scope>provided</scope>
+    </dependency>
+  </dependencies>
+
   <build>
     <pluginManagement>
       <plugins>
