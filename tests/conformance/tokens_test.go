@@ -121,7 +121,8 @@ func testWatchToken(sc *scenario) {
 			}()
 
 			got := strings.Split(receive(a, "a read", node.reads), ".")
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				a.fatalf("the read sent the tokens %q, want %q", got, want)
 			}
 
