@@ -34,6 +34,7 @@ rankings: [{name: most_viewed, metric: views, window: 7d}]
 
 	v := new(viewedNotes)
 	v.Node = storetest.NewNode(b, false, func(c *store.Config) { c.Schema, c.Shards, c.Now = schema, 1, v.now })
+	v.RaiseLevel(graph.CurrentFeatureLevel)
 	return v
 }
 
