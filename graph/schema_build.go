@@ -5,23 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"sort"
 )
 
-// Schema limits.
+// Limits that the stored formats impose on a schema.
 const (
-	maxTypes        = 1024
-	maxMetrics      = 64     // per vertex type; each metric is a field of the vertex's counter row
-	MaxTypeID       = 0xFEFF // higher numbers are reserved by the key layout
-	maxNameSize     = 63
-	maxDestinations = 16 // per edge type; a read of a whole list visits each destination type
+	maxMetrics = 64     // per vertex type; each metric is a field of the vertex's counter row
+	MaxTypeID  = 0xFEFF // higher numbers are reserved by the key layout
 )
 
 // ErrSchema means that a schema is invalid or incompatible with the current one.
 var ErrSchema = errors.New("schema")
 
+// newSchema builds the schema that doc describes. It also builds stored schemas, so it rejects only a document that has
+// no meaning, such as one that refers to an undeclared type. It must accept whatever any release has accepted. All
+// other checks belong in schema_rules.go.
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
 		Version:            max(doc.Version, 1),
@@ -39,10 +38,6 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		edgeByID:           map[EdgeType]*EdgeTypeDef{},
 		derivedBySum:       map[EdgeType][]*Derived{},
 		derivedByOver:      map[EdgeType][]*Derived{},
-	}
-
-	if err := doc.validateSize(); err != nil {
-		return nil, err
 	}
 
 	for _, v := range doc.Vertices {
@@ -75,40 +70,13 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 	return s, nil
 }
 
-func (doc *schemaDoc) validateSize() error {
-	if len(doc.Vertices) == 0 || len(doc.Edges) == 0 {
-		return schemaErrorf("declare at least one type under vertices and one under edges")
-	}
-
-	variants := 0
-	for _, e := range doc.Edges {
-		if len(e.To) == 0 || len(e.To) > maxDestinations {
-			return schemaErrorf("edges[%s].to: has %d vertex types (allowed: 1 to %d)",
-				e.Name, len(e.To), maxDestinations)
-		}
-		variants += len(e.To)
-	}
-	if len(doc.Vertices) > maxTypes || variants > maxTypes {
-		return schemaErrorf("too many types (allowed: at most %d vertex types and as many edge types; "+
-			"an edge type counts once for each of its destination types)", maxTypes)
-	}
-
-	for _, v := range doc.Vertices {
-		if len(v.Metrics) > maxMetrics {
-			return schemaErrorf("vertices[%s].metrics: has %d metrics (allowed: at most %d)",
-				v.Name, len(v.Metrics), maxMetrics)
-		}
-	}
-	return nil
-}
-
 func schemaErrorf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrSchema, fmt.Sprintf(format, args...))
 }
 
 func (s *Schema) addVertexType(v vertexDoc) error {
 	path := fmt.Sprintf("vertices[%s]", v.Name)
-	if err := validateNameAndID(path, v.Name, v.ID); err != nil {
+	if err := validateTypeID(path, v.ID, MaxTypeID); err != nil {
 		return err
 	}
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
@@ -136,11 +104,8 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 
 func newMetric(path string, d *VertexTypeDef, m metricDoc) (_ *MetricDef, err error) {
 	path += ".metrics[" + m.Name + "]"
-	if err := validateNameAndID(path, m.Name, m.ID); err != nil {
+	if err := validateTypeID(path, m.ID, maxMetrics); err != nil {
 		return nil, err
-	}
-	if m.ID > maxMetrics {
-		return nil, schemaErrorf("%s.id: %d is out of range (allowed: 1 to %d)", path, m.ID, maxMetrics)
 	}
 	for _, o := range d.Metrics {
 		if o.Name == m.Name || o.ID == Metric(m.ID) {
@@ -157,13 +122,6 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (_ *MetricDef, err er
 		md.Max = *m.Max
 	}
 
-	if md.Derived && (m.Min != nil || m.Max != nil) {
-		return nil, schemaErrorf("%s: a derived metric cannot have min or max", path)
-	}
-	if md.Min > 0 || md.Max < 0 {
-		return nil, schemaErrorf("%s: min must be at most 0 and max at least 0, because counters start at 0", path)
-	}
-
 	md.Periods, err = m.Periods.parse(path)
 	return md, err
 }
@@ -174,15 +132,12 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 	switch {
 	case !ok:
 		return schemaErrorf("%s.from: unknown vertex type %q; declare it under vertices", path, e.From)
-	case len(e.ID) != len(e.To):
+	case len(e.To) == 0 || len(e.ID) != len(e.To):
 		return schemaErrorf(
 			"%s.id: got %d numeric edge type IDs, want %d (one for each destination type listed in \"to\")",
 			path, len(e.ID), len(e.To))
 	case e.Symmetric && (len(e.To) > 1 || e.To[0] != e.From):
 		return schemaErrorf(`%s: a symmetric edge type needs the same vertex type in "from" and "to"`, path)
-	case e.Symmetric && e.MaxOutDegree != 0:
-		return schemaErrorf(
-			"%s.max_out_degree: a symmetric edge type cannot have a limit, because its edges have no direction", path)
 	}
 
 	options, err := e.options(path)
@@ -193,7 +148,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 	identity := cmp.Or(e.Identity, uint64(e.ID[0]))
 	variants := make([]*EdgeTypeDef, len(e.To))
 	for i, name := range e.To {
-		if err := validateNameAndID(path, e.Name, e.ID[i]); err != nil {
+		if err := validateTypeID(path, e.ID[i], MaxTypeID); err != nil {
 			return err
 		}
 
@@ -239,7 +194,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		return schemaErrorf("%s.inverse: %q is already the name or inverse name of an edge type", path, e.Inverse)
 	}
 	s.edgeByInverse[e.Inverse] = variants[0]
-	return validateName(path+".inverse", e.Inverse)
+	return nil
 }
 
 func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
@@ -258,7 +213,7 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 
 	def, _ := s.MetricByID(VertexType(v.ID), Metric(m.ID))
 	addSum := s.addMetricSum
-	if s.edgeByName[m.Derived.Sum] != nil {
+	if s.edgeByName[m.Derived.Sum] != nil { // An edge type wins over a metric of the same name.
 		addSum = s.addEdgeSum
 	}
 
@@ -291,27 +246,21 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 
 // addEdgeSum makes d, a part of metric def, count edges. It returns false if they cannot point to the destination type
 // of owned.
-func (s *Schema) addEdgeSum(path string, def *MetricDef, d *Derived, owned *EdgeTypeDef) (bool, error) {
+func (s *Schema) addEdgeSum(path string, _ *MetricDef, d *Derived, owned *EdgeTypeDef) (bool, error) {
 	sum := s.edgeByName[d.SumName]
 	counted, isCounted := sum.Variant(owned.To)
-	_, isMetric := s.Metric(owned.To, d.SumName)
 	switch {
 	case sum.Symmetric:
 		return false, schemaErrorf(`%s: "sum" and "over" must not be symmetric edge types`, path)
 	case sum.Name == owned.Name:
 		return false, schemaErrorf(`%s: "sum" and "over" must be different edge types`, path)
-	case isMetric:
-		return false, schemaErrorf("%s.sum: %q is both an edge type and a metric of %s; rename one of them",
-			path, d.SumName, s.VertexTypeName(owned.To))
-	case def.Periods != nil && d.Weights != nil && sum.Labels == ManyLabels:
-		return false, schemaErrorf("%s.weights: cannot be combined with periods: %s", path, sum.SharedTimeMessage())
 	}
 
 	if isCounted {
 		d.Sum = counted.ID
 		s.derivedBySum[d.Sum] = append(s.derivedBySum[d.Sum], d)
 	}
-	return isCounted, d.Weights.validate(path+".weights", sum)
+	return isCounted, nil
 }
 
 // addMetricSum makes d, a part of metric def, add up a metric. It returns false if the destination type of owned lacks
@@ -333,22 +282,9 @@ func (s *Schema) addMetricSum(path string, def *MetricDef, d *Derived, owned *Ed
 	return true, inheritPeriods(path, def, summed)
 }
 
-var validName = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
-
-func validateName(path, name string) error {
-	if len(name) > maxNameSize || !validName.MatchString(name) {
-		return schemaErrorf("%s: must start with a letter and consist of at most %d characters from a-z, 0-9 and _",
-			path, maxNameSize)
-	}
-	return nil
-}
-
-func validateNameAndID(path, name string, id uint32) error {
-	if err := validateName(path+".name", name); err != nil {
-		return err
-	}
-	if id == 0 || id > MaxTypeID {
-		return schemaErrorf("%s.id: %d is out of range (allowed: 1 to %d)", path, id, MaxTypeID)
+func validateTypeID(path string, id, limit uint32) error {
+	if id == 0 || id > limit {
+		return schemaErrorf("%s.id: %d is out of range (allowed: 1 to %d)", path, id, limit)
 	}
 	return nil
 }

@@ -14,7 +14,8 @@ var ErrUnconfirmed = errors.New("the schema change needs confirmation")
 
 // Successor returns the schema that results from applying a schema file to s. Types and metrics are
 // matched by name, renamed_from or explicit ID, and those missing from the file are dropped. The
-// result is s if nothing changes, and otherwise has version s.Version+1. All errors wrap ErrSchema.
+// result is s if nothing changes, and otherwise has version s.Version+1. A file that names a version
+// can change only that one. All errors wrap ErrSchema.
 func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	next, err := s.resolve(file.source)
 	if err != nil {
@@ -24,6 +25,16 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	next.Version = s.Version
 	if bytes.Equal(next.Encode(), s.Encode()) {
 		return s, nil
+	}
+
+	// The file lacks whatever has been added since its version, so it would take that back.
+	if saved := file.SavedVersion(); saved != 0 && saved != s.Version {
+		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d; "+
+			"start again from `liana schema get`, or remove the version from the file to replace the cluster's schema",
+			saved, s.Version)
+	}
+	if err := next.checkRules(s); err != nil {
+		return nil, err
 	}
 
 	next.Version++
@@ -39,15 +50,11 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 		next.namesSince = next.Version
 	}
 
-	if saved := file.source.Version; saved != 0 && saved != s.Version && next.RenamesOrDrops(s) {
-		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d, "+
-			"and the file would rename or drop %s; "+
-			"start again from `liana schema get`, or update the version in the file",
-			saved, s.Version, next.describe(next.retired[len(s.retired)].declaration))
-	}
-
 	return next, nil
 }
+
+// SavedVersion returns the version that the file of s names, or 0 if it names none.
+func (s *Schema) SavedVersion() uint64 { return s.source.Version }
 
 // RenamesOrDrops reports whether s renames or drops a type or metric of old, the previous schema version.
 func (s *Schema) RenamesOrDrops(old *Schema) bool { return len(s.retired) > len(old.retired) }

@@ -9,8 +9,11 @@ import (
 )
 
 // schemaDoc is the serialized form of a schema. Users write it as YAML, and shards store it as
-// JSON.
+// JSON. A field that is added to it, or to any type in it, needs the tag "level"; see Schema.FeatureLevel.
 type schemaDoc struct {
+	// Format is the version of the stored form: the feature level that can decode it. It is omitted at the first level.
+	Format uint32 `yaml:"-" json:"format,omitempty" level:"2"`
+
 	Version       uint64        `yaml:"version,omitempty" json:"version,omitempty"`
 	NamesSince    uint64        `yaml:"-" json:"names_since,omitempty"`
 	Cluster       string        `yaml:"-" json:"cluster,omitempty"`
@@ -86,9 +89,22 @@ func DefaultSchema() *Schema {
 	return s
 }
 
-// ParseSchema parses and validates a YAML schema. Omitted IDs are assigned as they would be in a
-// new cluster. It rejects unknown keys. All errors wrap ErrSchema.
+// ParseSchema parses and validates the first schema of a new cluster. See ReadSchema.
 func ParseSchema(text []byte) (*Schema, error) {
+	s, err := ReadSchema(text)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.CheckRules(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// ReadSchema parses a YAML schema that may describe an existing cluster. It leaves the rules for new definitions to
+// Successor and CheckRules. Omitted IDs are assigned as they would be in a new cluster. It rejects unknown keys. All
+// errors wrap ErrSchema.
+func ReadSchema(text []byte) (*Schema, error) {
 	doc, err := decodeYAML(text)
 	if err != nil {
 		return nil, err
@@ -108,7 +124,12 @@ func (s *Schema) YAML() string {
 
 // Encode returns the stored form of the schema, which is deterministic JSON.
 func (s *Schema) Encode() []byte {
-	b, err := json.Marshal(s.doc())
+	doc := s.doc()
+	if level := doc.featureLevel(); level > FirstFeatureLevel {
+		doc.Format = level
+	}
+
+	b, err := json.Marshal(doc)
 	if err != nil {
 		panic("bug: cannot encode schema: " + err.Error())
 	}
@@ -121,7 +142,12 @@ func DecodeSchema(b []byte) (*Schema, error) {
 	var doc schemaDoc
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
-	if err := d.Decode(&doc); err != nil {
+	err := d.Decode(&doc) // An unknown field does not stop the decoding.
+	if doc.Format > CurrentFeatureLevel {
+		return nil, schemaErrorf("it needs feature level %d, but this program supports only level %d; upgrade it",
+			doc.Format, CurrentFeatureLevel)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSchema, err)
 	}
 	return newSchema(doc)

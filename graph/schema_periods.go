@@ -27,20 +27,11 @@ func (doc *periodsDoc) parse(path string) (_ *Periods, err error) {
 
 	path += ".periods"
 	ps := &Periods{pendingKeep: doc.PendingKeep}
-	if ps.Step, err = parseDuration(path+".step", doc.Step, time.Hour); err != nil {
+	if ps.Step, err = parseDuration(path+".step", doc.Step); err != nil {
 		return nil, err
 	}
-	if ps.Step%time.Hour != 0 || ps.Step > maxStep {
-		return nil, schemaErrorf("%s.step: %s is out of range (allowed: whole hours from 1h to %s)",
-			path, doc.Step, formatDuration(maxStep))
-	}
-
-	if ps.Keep, err = parseDuration(path+".keep", doc.Keep, ps.Step); err != nil {
+	if ps.Keep, err = parseDuration(path+".keep", doc.Keep); err != nil {
 		return nil, err
-	}
-	if n := ps.Keep / ps.Step; n > MaxPeriods {
-		return nil, schemaErrorf("%s.keep: %s has %d periods (allowed: at most %d); shorten keep or lengthen step",
-			path, doc.Keep, n, MaxPeriods)
 	}
 
 	zoned, err := time.Parse(utcOffsetLayout, cmp.Or(doc.UTCOffset, "+00:00"))

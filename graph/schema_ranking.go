@@ -3,7 +3,6 @@ package graph
 import (
 	"cmp"
 	"fmt"
-	"time"
 )
 
 // Rankings returns all rankings in declared order. The caller must not modify them.
@@ -36,10 +35,6 @@ type rankingDoc struct {
 
 func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	path := fmt.Sprintf("rankings[%s]", doc.Name)
-	if err := validateName(path+".name", doc.Name); err != nil {
-		return err
-	}
-
 	d := &RankingDef{Name: doc.Name, Index: len(s.rankings)}
 	_, duplicate := s.Ranking(doc.Name)
 	var known bool
@@ -104,16 +99,13 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 	}
 
 	if doc.Window != "" {
-		if d.Window, err = parseDuration(path+".window", doc.Window, time.Minute); err != nil {
+		if d.Window, err = parseDuration(path+".window", doc.Window); err != nil {
 			return err
 		}
 	}
-	if d.Window != 0 && doc.Weights != nil && def.Labels == ManyLabels {
-		return schemaErrorf("%s.window: cannot be combined with weights: %s", path, def.SharedTimeMessage())
-	}
 
 	d.Weights = doc.Weights
-	return d.Weights.validate(path+".weights", def)
+	return nil
 }
 
 func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) (err error) {
@@ -147,14 +139,22 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) (err 
 		return schemaErrorf("%s.window: metric %q keeps no periods; add `periods: {step: 1d, keep: 90d}` to it",
 			path, doc.Metric)
 	}
-	if d.Window, err = parseDuration(path+".window", doc.Window, d.Periods.Step); err != nil {
-		return err
-	}
-	if d.Window > d.Periods.Keep || d.Window%d.Periods.Step != 0 {
-		return schemaErrorf("%s.window: %s does not fit the periods of %q (allowed: a multiple of %s, up to %s)",
-			path, doc.Window, doc.Metric, formatDuration(d.Periods.Step), formatDuration(d.Periods.Keep))
+	d.Window, err = parseDuration(path+".window", doc.Window)
+	return err
+}
+
+// CheckReadable returns an error if the ranking has no exact result.
+func (d *RankingDef) CheckReadable() error {
+	if d.weighsSharedTimes() { // Only a stored schema can have such a ranking.
+		return Invalidf("name", "a ranking with a window or with weights, but not both",
+			"change ranking %s in the schema: %s", d.Name, d.Edges[0].SharedTimeMessage())
 	}
 	return nil
+}
+
+// weighsSharedTimes reports whether the ranking selects labels by a time that they share.
+func (d *RankingDef) weighsSharedTimes() bool {
+	return d.Window != 0 && d.Weights != nil && d.Edges[0].Labels == ManyLabels
 }
 
 // diffRankings is the part of Diff and DiffByName that describes rankings.

@@ -44,7 +44,18 @@ func (m *oneOrMore[T]) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, &(*m)[0])
 }
 
+// Limits of a schema file. They bound the work of decoding it, and admit the YAML form of a stored schema of 512 KiB.
+const (
+	maxSchemaFileBytes = 1 << 20
+	maxYAMLNodes       = 200_000
+	maxYAMLKeys        = 100 // in one mapping; the decoder compares each key with all others
+)
+
 func decodeYAML(text []byte) (doc schemaDoc, err error) {
+	if len(text) > maxSchemaFileBytes {
+		return doc, schemaErrorf("the file has %d bytes (allowed: at most %d)", len(text), maxSchemaFileBytes)
+	}
+
 	var root yaml.Node
 	dec := yaml.NewDecoder(bytes.NewReader(text))
 	if err := dec.Decode(&root); errors.Is(err, io.EOF) {
@@ -59,6 +70,9 @@ func decodeYAML(text []byte) (doc schemaDoc, err error) {
 		return doc, schemaErrorf("the file must contain exactly one YAML document")
 	}
 
+	if err := new(sizeChecker).check(&root); err != nil {
+		return doc, err
+	}
 	if err := (shapeChecker{}).check(root.Content[0], reflect.TypeOf(doc), ""); err != nil {
 		return doc, err
 	}
@@ -66,6 +80,49 @@ func decodeYAML(text []byte) (doc schemaDoc, err error) {
 		return doc, schemaErrorf("%v", err)
 	}
 	return doc, nil
+}
+
+// sizeChecker verifies that a YAML document is cheap to decode.
+type sizeChecker struct{ nodes int }
+
+// check counts an alias as often as it is used, so it also ends for one that contains itself.
+func (c *sizeChecker) check(n *yaml.Node) error {
+	n = cmp.Or(n.Alias, n)
+	if c.nodes += len(n.Content); c.nodes > maxYAMLNodes {
+		return schemaErrorf("the file has too many keys and values (allowed: at most %d, with aliases expanded)",
+			maxYAMLNodes)
+	}
+
+	if n.Kind == yaml.MappingNode {
+		if err := checkKeys(n); err != nil {
+			return err
+		}
+	}
+
+	for _, child := range n.Content {
+		if err := c.check(child); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkKeys reports the first repeated key of a mapping. The decoder would build an error for each pair of equal keys.
+func checkKeys(mapping *yaml.Node) error {
+	if n := len(mapping.Content) / 2; n > maxYAMLKeys {
+		return schemaErrorf("line %d: the mapping has %d keys (allowed: at most %d, and %d as weights)",
+			mapping.Line, n, maxYAMLKeys, maxWeights)
+	}
+
+	lines := map[string]int{}
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		key := pair[0]
+		if line, ok := lines[key.Value]; ok {
+			return schemaErrorf("line %d: mapping key %.64q already defined at line %d", key.Line, key.Value, line)
+		}
+		lines[key.Value] = key.Line
+	}
+	return nil
 }
 
 // shapeChecker verifies that a YAML node can be decoded into a Go type. Unlike the YAML decoder's

@@ -2,19 +2,9 @@ package graph
 
 import (
 	"encoding/json"
-	"maps"
 	"math"
-	"slices"
 
 	"github.com/lianadb/liana/edgelist"
-)
-
-// Limits of Weights.
-const (
-	// maxWeights limits the cost of a sum, which reads the label index once for each label.
-	maxWeights = 32
-	// maxWeight lets a sum include 500 billion edges with MaxLabels labels each before it can overflow.
-	maxWeight = 1_000_000
 )
 
 // Weights maps labels to what they add to a derived counter or to a count in a ranking. An edge weighs the
@@ -124,33 +114,4 @@ func (w Weights) String() string {
 	}
 	b, _ := json.Marshal(w) // A map of strings to integers always has an encoding.
 	return string(b)
-}
-
-// validate checks weights for the edges of type def.
-func (w Weights) validate(path string, def *EdgeTypeDef) error {
-	switch lowest, highest := w.Bounds(); {
-	case w == nil:
-		return nil
-	case def.Labels == NoLabels:
-		return schemaErrorf("%s: edge type %q has no labels; add `labels: one` or `labels: many` to it", path, def.Name)
-	case len(w) > maxWeights:
-		return schemaErrorf("%s: has %d labels (allowed: at most %d)", path, len(w), maxWeights)
-	case lowest == 0 && highest == 0:
-		return schemaErrorf("%s: give a label a weight other than 0, or omit weights to count every edge once", path)
-	}
-
-	for _, label := range slices.Sorted(maps.Keys(w)) {
-		if err := ValidateLabel(path, label); err != nil {
-			return schemaErrorf("%v", err)
-		}
-		if def.IndexUnknownLabel([]string{label}, nil) >= 0 {
-			return schemaErrorf("%s: %q is not in the allowed_labels of %q; add it there, or remove its weight",
-				path, label, def.Name)
-		}
-		if weight := w[label]; weight < -maxWeight || weight > maxWeight {
-			return schemaErrorf("%s: the weight %d of %q is out of range (allowed: %d to %d)",
-				path, weight, label, -maxWeight, maxWeight)
-		}
-	}
-	return nil
 }

@@ -48,12 +48,17 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 			return backend.ErrRestoring
 		}
 
+		m.shards.ObserveFeatureLevel(mp.Level) // What edit may do depends on it.
 		next, err := edit(current)
 		if err != nil {
 			return err
 		}
 		if next == current {
 			return nil
+		}
+
+		if err := next.CheckFeatureLevel(m.shards.FeatureLevel()); err != nil {
+			return err
 		}
 
 		text := next.Encode()

@@ -59,6 +59,9 @@ func (n *instance) openCatalog(ctx context.Context, schema *graph.Schema) ([]uin
 	// bootstrapping creates the catalog first.
 	switch {
 	case !id.Joined && !d.mapCorrupt && !hasMap() && (hasCatalog || len(stored) == 0):
+		if err := n.cfg.checkFirstSchema(schema); err != nil {
+			return nil, err
+		}
 		keys, err := n.cfg.readInitialKeys()
 		if err != nil {
 			return nil, err
@@ -105,6 +108,18 @@ func (n *instance) fetchMap(ctx context.Context) error {
 		return cause
 	}
 	return err
+}
+
+// checkFirstSchema returns an error if a cluster must not be created with the configured schema, which may be nil. The
+// file of an existing cluster is exempt, because an earlier release may have accepted it.
+func (c Config) checkFirstSchema(file *graph.Schema) error {
+	if file == nil {
+		return nil
+	}
+	if err := file.CheckRules(); err != nil {
+		return configErrorf("%s: %w", c.Schema, err)
+	}
+	return nil
 }
 
 // firstSchema returns the schema with which a cluster is created. file may be nil.

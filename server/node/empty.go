@@ -144,7 +144,12 @@ func (e *emptyNode) checkSettings() error {
 		return errors.New("this node has --join but no --replication, so it can only join a cluster; " +
 			"send the request to another node, or restart this one with --replication 3")
 	}
-	return nil
+
+	schema, err := e.cfg.readSchema()
+	if err != nil {
+		return err
+	}
+	return e.cfg.checkFirstSchema(schema)
 }
 
 // checkSeeds returns an error unless all seeds are empty. A node that does not respond may have a cluster's data.

@@ -35,6 +35,9 @@ func (s *graphService) GetRanking(ctx context.Context, req *pb.GetRankingRequest
 		}
 		return nil, unknownNameError("name", req.GetName(), "ranking", known)
 	}
+	if err := def.CheckReadable(); err != nil {
+		return nil, err
+	}
 
 	ranking, err := s.backend.Ranking(ctx, def, limit)
 	if err != nil {

@@ -43,9 +43,15 @@ const maxListedChanges = 5000
 const maxListedWarnings = 100
 
 func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) (*pb.PutSchemaResponse, error) {
-	file, err := graph.ParseSchema([]byte(req.GetYaml()))
+	file, err := graph.ReadSchema([]byte(req.GetYaml()))
 	if err != nil {
 		return nil, err
+	}
+
+	if file.SavedVersion() > s.schema().Version { // The file may come from a node that has a newer schema.
+		if err := s.schemas.SyncSchema(ctx); err != nil {
+			return nil, err
+		}
 	}
 
 	var resp *pb.PutSchemaResponse

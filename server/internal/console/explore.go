@@ -194,7 +194,7 @@ func (c *Console) loadSchema(ctx context.Context) (*graph.Schema, time.Time, err
 	if err != nil {
 		return nil, time.Time{}, err
 	}
-	schema, err := graph.ParseSchema([]byte(resp.GetYaml()))
+	schema, err := graph.ReadSchema([]byte(resp.GetYaml()))
 	return schema, time.UnixMicro(resp.GetTime()), err
 }
 

@@ -21,7 +21,7 @@ func FetchSchema(ctx context.Context, admin lianav1.AdminClient) (*graph.Schema,
 	if err != nil {
 		return nil, err
 	}
-	schema, err := graph.ParseSchema([]byte(response.GetYaml()))
+	schema, err := graph.ReadSchema([]byte(response.GetYaml()))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
 	}
