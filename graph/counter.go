@@ -136,6 +136,9 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 	if err := s.ValidateCounter(field("counter"), &e.Counter, e.Kind != counter.Read); err != nil {
 		return err
 	}
+	if err := s.CheckComplete(e.Counter.Vertex.Type, e.Counter.Metric); err != nil {
+		return err
+	}
 	if err := validateReceipt(field, e); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package graph
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ type Metadata struct {
 	schema       atomic.Pointer[Schema]
 	owners       atomic.Pointer[Owners]
 	featureLevel atomic.Uint32
+	completedAt  atomic.Pointer[time.Time] // when a new schema may last have completed a derived counter
 	pageKey      []byte
 	clock        func() time.Time
 	checkClock   func() error // may be nil
@@ -34,10 +36,30 @@ func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 // store then proposes the new schema to the shards that this node leads.
 func (md *Metadata) ObserveSchema(s *Schema) {
 	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
+		// A version that this node has missed may have had an incomplete counter too.
+		if old != nil && (len(old.incomplete) > 0 || s.Version > old.Version+1) {
+			md.completedAt.Store(new(time.Now()))
+		}
 		if md.schema.CompareAndSwap(old, s) {
 			return
 		}
 	}
+}
+
+// MayCacheIncomplete reports whether a cache whose entries are at most maxAge old may hold a partial value for one of
+// the lookups, because it reads a derived counter that is or recently was incomplete.
+func (md *Metadata) MayCacheIncomplete(qs []Lookup, maxAge time.Duration) bool {
+	s := md.Schema()
+	at := md.completedAt.Load()
+	isRecent := at != nil && time.Since(*at) <= maxAge
+	if !isRecent && len(s.incomplete) == 0 {
+		return false
+	}
+
+	return slices.ContainsFunc(qs, func(q Lookup) bool {
+		def, ok := s.MetricByID(q.List.Vertex.Type, q.Metric)
+		return ok && def.Derived && (isRecent || def.IsIncomplete())
+	})
 }
 
 // Owners returns the latest slot-to-shard table that this node knows. The caller must not modify it.

@@ -151,8 +151,7 @@ func (d *MetricDef) ResolveWindow(w Window, now int64) (r PeriodRange, err error
 		reason := fmt.Sprintf("keeps its periods for %s; start the window later", formatDuration(ps.Keep))
 		switch {
 		case ps.pendingKeep != nil:
-			reason = "has no complete periods until a schema change has finished; " +
-				"if none is running, give the output of `liana schema get` to `liana schema put`"
+			reason = "has no complete periods until every shard has adopted the schema; see `liana cluster status`"
 		case first == ps.Since:
 			reason = "has no complete periods that early; start the window later, " +
 				"or lower periods.since and import them (see docs/data-model.md#change-the-periods)"

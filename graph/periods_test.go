@@ -155,7 +155,7 @@ func TestSinceThatCannotHoldIsRefused(t *testing.T) {
 		views, _ := pending.Metric(2, "views")
 		_, err = views.ResolveWindow(Window{Since: micros(t, "2026-03-02T00:00:00Z"), Until: math.MaxInt64},
 			micros(t, "2026-03-10T00:00:00Z"))
-		if !strings.Contains(fmt.Sprint(err), "liana schema put") {
+		if !strings.Contains(fmt.Sprint(err), "liana cluster status") {
 			t.Errorf("%s: got %v, want the remedy for pending periods", changed, err)
 		}
 	}

@@ -20,6 +20,7 @@ type Schema struct {
 
 	cluster    string // ID of the cluster, or "" in a schema file
 	namesSince uint64 // version of the last rename, drop or restore, or 0
+	declaredIn uint64 // the first version with the same declarations, or 0 if it is this one
 
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef
@@ -28,6 +29,9 @@ type Schema struct {
 	retired  []retiredName // oldest first
 	dropped  map[typeKey]bool
 	source   schemaDoc // the document as it was written, before IDs were assigned
+
+	incomplete        []CounterRef
+	hasPendingPeriods bool
 
 	vertexByName  map[string]*VertexTypeDef
 	vertexByID    map[VertexType]*VertexTypeDef
@@ -57,6 +61,8 @@ type MetricDef struct {
 	Derived  bool
 	Periods  *Periods   // nil if the metric keeps none
 	SummedBy []*Derived // the derived counters that add up this metric
+
+	computation computation
 }
 
 // HasMin reports whether the metric has a lower bound.
@@ -151,6 +157,9 @@ type Derived struct {
 	Weights   Weights  // of the Sum edges; a metric gets a new ID when they change
 	Periods   *Periods // of Metric, or nil
 }
+
+// IsUnfinished reports whether s awaits a further version, because it has pending periods or incomplete counters.
+func (s *Schema) IsUnfinished() bool { return s.hasPendingPeriods || len(s.incomplete) > 0 }
 
 // VertexType finds a vertex type by name.
 func (s *Schema) VertexType(name string) (VertexType, bool) {

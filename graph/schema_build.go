@@ -28,6 +28,7 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		RestoredFrom:       doc.RestoredFrom,
 		RestoredAt:         doc.RestoredAt,
 		namesSince:         doc.NamesSince,
+		declaredIn:         doc.DeclaredIn,
 		cluster:            doc.Cluster,
 		source:             doc,
 		edgeByInverse:      map[string]*EdgeTypeDef{},
@@ -94,6 +95,13 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 			return err
 		}
 		d.Metrics = append(d.Metrics, md)
+
+		if md.IsIncomplete() {
+			s.incomplete = append(s.incomplete, CounterRef{Vertex: Vertex{Type: d.ID}, Metric: md.ID})
+		}
+		if md.Periods != nil && md.Periods.pendingKeep != nil {
+			s.hasPendingPeriods = true
+		}
 	}
 	sort.Slice(d.Metrics, func(i, j int) bool { return d.Metrics[i].ID < d.Metrics[j].ID })
 
@@ -115,6 +123,7 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (_ *MetricDef, err er
 	}
 
 	md := &MetricDef{ID: Metric(m.ID), Name: m.Name, Min: math.MinInt64, Max: math.MaxInt64, Derived: m.Derived != nil}
+	md.computation = m.Computation
 	if m.Min != nil {
 		md.Min = *m.Min
 	}

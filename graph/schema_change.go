@@ -23,12 +23,13 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	}
 
 	next.Version = s.Version
+	next.declaredIn = s.declaredIn
 	if bytes.Equal(next.Encode(), s.Encode()) {
 		return s, nil
 	}
 
 	// The file lacks whatever has been added since its version, so it would take that back.
-	if saved := file.SavedVersion(); saved != 0 && saved != s.Version {
+	if saved := file.SavedVersion(); saved != 0 && !s.IsCurrent(saved) {
 		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d; "+
 			"start again from `liana schema get`, or remove the version from the file to replace the cluster's schema",
 			saved, s.Version)
@@ -38,6 +39,7 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	}
 
 	next.Version++
+	next.declaredIn = 0
 	next.setRetired(slices.Concat(s.retired, s.retiredBy(next)))
 
 	inverseChanged := func(e *EdgeTypeDef) bool {

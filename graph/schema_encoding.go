@@ -16,6 +16,7 @@ type schemaDoc struct {
 
 	Version       uint64        `yaml:"version,omitempty" json:"version,omitempty"`
 	NamesSince    uint64        `yaml:"-" json:"names_since,omitempty"`
+	DeclaredIn    uint64        `yaml:"-" json:"declared_in,omitempty" level:"2"`
 	Cluster       string        `yaml:"-" json:"cluster,omitempty"`
 	AwaitsRestore bool          `yaml:"-" json:"awaits_restore,omitempty"`
 	RestoredFrom  string        `yaml:"-" json:"restored_from,omitempty"`
@@ -42,6 +43,7 @@ type metricDoc struct {
 	Max         *int64      `yaml:"max,omitempty" json:"max,omitempty"`
 	Derived     *derivedDoc `yaml:"derived,omitempty" json:"derived,omitempty"`
 	Periods     *periodsDoc `yaml:"periods,omitempty,flow" json:"periods,omitempty"`
+	Computation computation `yaml:"-" json:"computation,omitempty" level:"2"`
 }
 
 type derivedDoc struct {
@@ -157,6 +159,7 @@ func (s *Schema) doc() schemaDoc {
 	doc := schemaDoc{
 		Version:       s.Version,
 		NamesSince:    s.namesSince,
+		DeclaredIn:    s.declaredIn,
 		Cluster:       s.cluster,
 		AwaitsRestore: s.AwaitsRestore,
 		RestoredFrom:  s.RestoredFrom,
@@ -204,7 +207,7 @@ func (s *Schema) doc() schemaDoc {
 }
 
 func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
-	md := metricDoc{Name: m.Name, ID: uint32(m.ID), Periods: m.Periods.doc()}
+	md := metricDoc{Name: m.Name, ID: uint32(m.ID), Periods: m.Periods.doc(), Computation: m.computation}
 	if m.HasMin() {
 		md.Min = &m.Min
 	}

@@ -72,6 +72,7 @@ func (s *Schema) Restored(backup *Schema, now int64) *Schema {
 	doc.RestoredAt = now
 	doc.Version++
 	doc.NamesSince = doc.Version
+	doc.DeclaredIn = 0
 	return doc.mustBuild()
 }
 

@@ -380,6 +380,9 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 	// obsolete. Giving the metric a new ID causes them to be discarded and recomputed.
 	if recompute {
 		m.ID, err = sp.allocate(path, 0)
+		return err
 	}
-	return err
+
+	m.Computation = old.computation
+	return nil
 }

@@ -132,23 +132,15 @@ func (ps *Periods) limitPendingKeep(keep time.Duration) {
 	}
 }
 
-// WithoutPendingMetrics returns a successor of s that treats the metrics with pending periods as dropped, or nil if
-// there are none. It serves only to search the shards for values of those metrics.
+// WithoutPendingMetrics returns a probe for the metrics with pending periods, or nil if there are none.
 func (s *Schema) WithoutPendingMetrics() *Schema {
-	doc := s.doc()
-	doc.Version++
-	doc.Retired = slices.Clone(doc.Retired)
-
-	for _, d := range s.declarations() {
-		if ps := s.PeriodsOf(d.Vertex, Metric(d.ID)); ps != nil && ps.pendingKeep != nil {
-			doc.Retired = append(doc.Retired, retiredName{declaration: d, Version: doc.Version, Dropped: true})
-		}
-	}
-
-	if len(doc.Retired) == len(s.retired) {
+	if !s.hasPendingPeriods {
 		return nil
 	}
-	return doc.mustBuild()
+	return s.probe(func(d declaration) bool {
+		ps := s.PeriodsOf(d.Vertex, Metric(d.ID))
+		return ps != nil && ps.pendingKeep != nil
+	})
 }
 
 // Confirmed returns the successor of s in which no periods are pending. All shards must have adopted s by the given
@@ -186,6 +178,7 @@ func (s *Schema) withPeriods(edit func(*Periods)) *Schema {
 			if edited != *m.Periods {
 				doc.Vertices[i].Metrics[j].Periods = edited.doc()
 				doc.Version = s.Version + 1
+				doc.DeclaredIn = 0
 			}
 		}
 	}
@@ -194,6 +187,14 @@ func (s *Schema) withPeriods(edit func(*Periods)) *Schema {
 		return s
 	}
 	return doc.mustBuild()
+}
+
+// ExcludesPeriods reports whether a metric has a later first complete period in s than in old.
+func (s *Schema) ExcludesPeriods(old *Schema) bool {
+	return slices.ContainsFunc(s.declarations(), func(d declaration) bool {
+		ps, before := s.PeriodsOf(d.Vertex, Metric(d.ID)), old.PeriodsOf(d.Vertex, Metric(d.ID))
+		return ps.Continues(before) && ps.Since > before.Since
+	})
 }
 
 // RisksToPeriods describes how metrics would lose periods, or gain some that Liana has not counted, if s replaced old.

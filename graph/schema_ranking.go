@@ -143,11 +143,15 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) (err 
 	return err
 }
 
-// CheckReadable returns an error if the ranking has no exact result.
-func (d *RankingDef) CheckReadable() error {
-	if d.weighsSharedTimes() { // Only a stored schema can have such a ranking.
+// CheckReadable returns an error if the ranking has no exact result at the given time, which is in Unix microseconds.
+func (d *RankingDef) CheckReadable(now int64) error {
+	switch {
+	case d.weighsSharedTimes(): // Only a stored schema can have such a ranking.
 		return Invalidf("name", "a ranking with a window or with weights, but not both",
 			"change ranking %s in the schema: %s", d.Name, d.Edges[0].SharedTimeMessage())
+	case d.Periods != nil && d.Since(now) > now:
+		return fmt.Errorf("metric %s has no complete period before %v: %w",
+			d.doc.Metric, d.Periods.First(now), ErrRankingNotReady)
 	}
 	return nil
 }

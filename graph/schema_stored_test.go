@@ -133,7 +133,7 @@ func TestEverySchemaOptionHasItsLevelAndAnExample(t *testing.T) {
 		})
 	}
 	for name, used := range isUsed {
-		if !used && name != "format" {
+		if !used {
 			t.Errorf("add a line that uses %s to testdata/schemas.txt", name)
 		}
 	}
@@ -186,7 +186,7 @@ func TestMeaningOfDefinitionsThatBreakRules(t *testing.T) {
 	}
 
 	ranking := mustDecodeSchema(t, examples["weights-in-window"]).Rankings()[0]
-	if err := ranking.CheckReadable(); !errors.Is(err, ErrInvalid) {
+	if err := ranking.CheckReadable(0); !errors.Is(err, ErrInvalid) {
 		t.Errorf("got %v, want the ranking to refuse reads", err)
 	}
 }

@@ -76,6 +76,9 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 	})
 }
 
+// LeadsCatalog reports whether this node is the leader of the catalog.
+func (m *Member) LeadsCatalog() bool { return m.catalog.replica.isLeader() }
+
 func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
 	s, err := graph.DecodeSchema(mp.Schema)
 	if err != nil {

@@ -133,7 +133,13 @@ func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalC
 	if client != nil {
 		n.startRedisReader(ctx, poller, cfg.HotKeys)
 	}
-	c.reader = &copiedBackend{DataBackend: c.reader, router: n.router, copies: a.Copies, usesRedis: client != nil}
+	c.reader = &copiedBackend{
+		DataBackend: c.reader,
+		router:      n.router,
+		copies:      a.Copies,
+		usesRedis:   client != nil,
+		staleness:   poller.Bound(),
+	}
 
 	c.workers.Go(func() {
 		poller.Run(ctx, a.Follower,
@@ -216,6 +222,7 @@ type copiedBackend struct {
 	router    *router.Router
 	copies    *countcopy.Copies
 	usesRedis bool
+	staleness time.Duration // of the copies and of the tiers behind them
 }
 
 // Lookup implements server.DataBackend. A node that has all shards needs copies only in front of Redis. A standby
@@ -223,6 +230,11 @@ type copiedBackend struct {
 func (b *copiedBackend) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
+	// Only a replica knows whether its value of a derived counter is complete, so such a read bypasses every tier.
+	if b.router.Meta().MayCacheIncomplete(qs, b.staleness) {
+		ro.Level = graph.Linearizable
+	}
+
 	needsCopies := b.usesRedis || !b.router.ServesAllShards()
 	if !needsCopies || b.router.IsStandby() {
 		return b.DataBackend.Lookup(ctx, ro, qs, w, results)

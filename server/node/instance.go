@@ -23,6 +23,7 @@ import (
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/reclaim"
+	"github.com/lianadb/liana/server/internal/schemachange"
 	"github.com/lianadb/liana/server/node/internal/quorum"
 	"github.com/lianadb/liana/server/node/internal/storage"
 	"github.com/lianadb/liana/server/node/memory"
@@ -122,7 +123,13 @@ func (n *instance) start(ctx context.Context, schema *graph.Schema) (err error) 
 	}
 
 	n.background.Go(n.monitor)
+	n.background.Go(n.finishSchemaChanges)
 	return nil
+}
+
+func (n *instance) finishSchemaChanges() {
+	finisher := schemachange.Finisher{Catalog: n.member.Admin(), Shards: n.router, Now: n.clock.Now}
+	finisher.Run(n.lifetime, n.graph.Meta(), n.member.LeadsCatalog, n.log)
 }
 
 // monitor logs why the node is not ready yet. It fails the node if a listener breaks or the data directory disappears.

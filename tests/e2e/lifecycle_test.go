@@ -185,7 +185,7 @@ edges:
 	}
 	limited := strings.NewReplacer("to: note", "to: note, max_out_degree: 1", "views,",
 		"views, min: 0,").Replace(schema)
-	if _, err := d.admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: limited}); err != nil {
+	if _, err := d.admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: limited, Confirm: true}); err != nil {
 		t.Fatal(err)
 	}
 	want := d.schema().GetYaml()

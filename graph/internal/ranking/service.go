@@ -200,7 +200,8 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 
 		if err == nil {
 			res.asOf = now.Add(-age)
-			res.backfilling = t.isBackfilling(v.Backfills.HasMetric(def.Vertex, def.Metric))
+			res.backfilling = t.isBackfilling(v.Backfills.HasMetric(def.Vertex, def.Metric)) ||
+				v.Schema.IsIncomplete(def.Vertex, def.Metric)
 			scanning = scanning || res.unranked > 0
 			t.result.Store(res)
 		}

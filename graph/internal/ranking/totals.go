@@ -109,7 +109,7 @@ func (s *Service) updateTotals(ctx context.Context, r *replica.Replica, deadline
 	res := &result{slots: *v.Descriptor, asOf: now.Add(-age)}
 	res.totals, res.unranked = t.totals.sum()
 	res.schemaVersion = v.Schema.Version
-	res.backfilling = t.isBackfilling(len(v.Backfills) > 0)
+	res.backfilling = t.isBackfilling(len(v.Backfills) > 0) || len(v.Schema.IncompleteCounters()) > 0
 	t.result.Store(res)
 
 	if res.unranked == 0 {

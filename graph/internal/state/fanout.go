@@ -94,8 +94,11 @@ func (dc *derivedCounters) fanOut(s summand, delta int64) error {
 		return nil
 	}
 
+	// An incomplete counter awaits the end of its fan-outs, so those of a busy vertex must not wait.
+	mayWait := s.def.SumMetric != 0 && !dc.meta.schema.IsIncomplete(s.def.Vertex, s.def.Metric)
+
 	f, running := dc.fanOuts.list.Get(s.key())
-	if !running && s.def.SumMetric != 0 && len(dc.fanOuts.list) < maxWaitingFanOuts {
+	if !running && mayWait && len(dc.fanOuts.list) < maxWaitingFanOuts {
 		// The command may have deleted the last owner since it changed the metric.
 		owners, err := dc.lists.count(s.owners())
 		if err != nil {

@@ -1,6 +1,8 @@
 package view
 
 import (
+	"slices"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
@@ -67,6 +69,17 @@ func (v *View) BackfillProgress() []graph.Backfill {
 			out[n].Done = min(out[n].Done, b.Done)
 		} else {
 			out = append(out, b)
+		}
+	}
+
+	// The last amounts of a backfill may still wait in fan-outs.
+	for _, f := range v.FanOuts {
+		name := f.Key.Counter
+		isListed := func(b graph.Backfill) bool { return b.Vertex == name.Vertex && b.Metric == name.Metric }
+		isIdle := f.IsWaiting() && f.Next == 0
+		if !isIdle && v.Schema.IsIncomplete(name.Vertex, name.Metric) && !slices.ContainsFunc(out, isListed) {
+			slots := float64(v.Descriptor.Last-v.Descriptor.First) + 1
+			out = append(out, graph.Backfill{Vertex: name.Vertex, Metric: name.Metric, Done: 1 - 1/slots})
 		}
 	}
 

@@ -32,7 +32,6 @@ type adminService struct {
 	schema  schemaFunc
 	ids     idCodec
 	backend replicaInspector
-	drops   dropInspector
 	schemas schemaSyncer
 	node    Node
 	now     func() time.Time // returns the cluster time

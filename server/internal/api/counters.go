@@ -351,7 +351,7 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 		wanted = append([]string{ref.GetMetric()}, wanted...)
 	}
 	if len(wanted) == 0 {
-		for _, m := range sc.Metrics(v.Type) {
+		for _, m := range sc.ListedMetrics(v.Type) {
 			if m.Periods != nil || !readsPeriods(req) {
 				wanted = append(wanted, m.Name)
 			}

@@ -111,7 +111,9 @@ func (s *adminService) export(
 		part.Edges = slices.DeleteFunc(part.Edges,
 			func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
 		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
-			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
+			// A derived counter that is complete now may not have been when the snapshot was taken.
+			t, m := c.Counter.Vertex.Type, c.Counter.Metric
+			return sc.MetricDropped(t, m) || sc.IsIncomplete(t, m) || first.IsIncomplete(t, m)
 		})
 
 		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)

@@ -82,6 +82,10 @@ func (sc schemaCodec) decodeVertexTable(req *pb.ExportVerticesRequest) (*vertexT
 		if err != nil {
 			return nil, err
 		}
+		if err := sc.CheckComplete(vertexType, metric); err != nil {
+			return nil, err
+		}
+
 		key := snapshot.ExportedValue{Metric: metric}
 		t.columns[key] = append(t.columns[key], len(req.GetCounts())+i)
 	}

@@ -35,7 +35,7 @@ func (s *graphService) GetRanking(ctx context.Context, req *pb.GetRankingRequest
 		}
 		return nil, unknownNameError("name", req.GetName(), "ranking", known)
 	}
-	if err := def.CheckReadable(); err != nil {
+	if err := def.CheckReadable(s.lookups.now().UnixMicro()); err != nil {
 		return nil, err
 	}
 

@@ -4,20 +4,19 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/schemachange"
 )
-
-type dropInspector interface {
-	// MayLoseData reports whether changing the schema to next might delete data.
-	MayLoseData(ctx context.Context, next *graph.Schema) (bool, error)
-}
 
 // schemaSyncer coordinates the node's schema with the shards. See router.Router for its methods.
 type schemaSyncer interface {
+	schemachange.Shards
 	SyncSchema(ctx context.Context) error
-	AwaitSchema(ctx context.Context, version uint64) error
+	FeatureLevel() uint32
 }
 
 // schemaSource implements graph.SchemaSource.
@@ -66,13 +65,17 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		switch want := req.GetIfVersion(); {
 		case err != nil:
 			return nil, err
-		case want != 0 && want != current.Version && next != current:
+		case want != 0 && !current.IsCurrent(want) && next != current:
 			return nil, fmt.Errorf("%w: if_version: the cluster has version %d, not %d; "+
 				"review the change again with a dry run", graph.ErrSchema, current.Version, want)
-		case current.Version != firstVersion && next.RenamesOrDrops(current):
+		case !current.IsCurrent(firstVersion) && next.RenamesOrDrops(current):
 			return nil, fmt.Errorf(
 				"%w: another change created version %d during this call; review the change again with a dry run",
 				graph.ErrSchema, current.Version)
+		}
+
+		if next, err = s.markNewCounters(current, next); err != nil {
+			return nil, err
 		}
 
 		resp = &pb.PutSchemaResponse{
@@ -99,12 +102,9 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	})
 
 	if err == nil && !req.GetDryRun() {
-		resp.Pending = s.awaitSchema(ctx, applied)
-		if !resp.Pending {
-			err = s.confirmPeriods(ctx, applied, resp)
-		}
+		s.finish(ctx, applied, resp)
 	}
-	if err == nil && !resp.Changed && s.schema().Version > resp.Version {
+	if err == nil && !resp.Changed && s.schema().Version > resp.Version && !s.schema().IsCurrent(resp.Version) {
 		err = graph.ErrSchemaChanged // The file was compared with an outdated schema.
 	}
 	if err != nil {
@@ -113,69 +113,91 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	return resp, nil
 }
 
-// awaitSchema waits for all shards to apply a schema, so that no later write can use the previous
-// names or limits. It reports whether a shard has not confirmed that in time.
-func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (pending bool) {
-	ctx, cancel := context.WithTimeout(ctx, 2*graph.LeaderTimeout)
-	defer cancel()
-	return s.schemas.AwaitSchema(ctx, applied.Version) != nil
+// markNewCounters returns next, the successor of current, with the derived counters that must be computed marked as
+// incomplete. It returns an error if the cluster's feature level does not allow the result.
+func (s *adminService) markNewCounters(current, next *graph.Schema) (*graph.Schema, error) {
+	marked := next.WithNewCountersIncomplete(current)
+	if marked == current {
+		return current, nil
+	}
+
+	err := marked.CheckFeatureLevel(s.schemas.FeatureLevel())
+	if err != nil && marked != next {
+		return nil, fmt.Errorf("cannot compute a derived counter from existing data yet: %w", err)
+	}
+	return marked, err
 }
 
-// confirmPeriods records the first complete period of each metric whose periods are pending in applied. All shards must
-// have adopted that schema. It updates the version in resp.
-func (s *adminService) confirmPeriods(ctx context.Context, applied *graph.Schema, resp *pb.PutSchemaResponse) error {
-	probe := applied.WithoutPendingMetrics()
-	if probe == nil {
-		return nil
-	}
+const (
+	// computationWait is how long PutSchema waits for derived counters, which suffices in a small cluster.
+	computationWait         = 2 * time.Second
+	computationPollInterval = 50 * time.Millisecond
+)
 
-	hasValues, err := s.drops.MayLoseData(ctx, probe)
-	hasValues = hasValues || err != nil
-	confirmed := applied.Confirmed(s.now().UnixMicro(), hasValues)
+// finish waits for all shards to apply a schema, so that no later write can use the previous names or limits. It also
+// finishes what it can in a short time, and leaves the rest to the leader of the catalog. It updates resp.
+func (s *adminService) finish(ctx context.Context, applied *graph.Schema, resp *pb.PutSchemaResponse) {
+	ctx, cancel := context.WithTimeout(ctx, 2*graph.LeaderTimeout)
+	defer cancel()
 
-	err = s.cluster.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
-		if current.Version != applied.Version {
-			confirmed = current // The later change confirms the periods.
+	finisher := schemachange.Finisher{Catalog: s.cluster, Shards: s.schemas, Now: s.now}
+	latest := applied
+	for start := time.Now(); ; {
+		next, err := finisher.Step(ctx, latest)
+		if err != nil {
+			resp.Pending = true
+			break
 		}
-		return confirmed, nil
-	})
-	if err != nil {
-		return fmt.Errorf("the schema was applied, but its new periods are not in use yet; repeat the call: %w", err)
+		if next.Version != latest.Version {
+			latest = next
+			continue
+		}
+		if !latest.IsUnfinished() || time.Since(start) > computationWait {
+			break
+		}
+		_ = wait.Sleep(ctx, computationPollInterval) // The next step reports an expired deadline.
 	}
 
-	if hasValues {
+	resp.Version = latest.Version
+	if latest.ExcludesPeriods(applied) {
 		resp.Warnings = append(resp.Warnings, "earlier increments are in no period, so windows and rankings start at "+
 			"the periods.since that the schema now has; see docs/data-model.md#change-the-periods")
 	}
-
-	resp.Changed = true // An earlier call may have applied the first of the two versions.
-	resp.Version = confirmed.Version
-	resp.Pending = s.awaitSchema(ctx, confirmed)
-	return nil
+	if len(latest.IncompleteCounters()) > 0 {
+		resp.Warnings = append(resp.Warnings, "a derived counter cannot be read until `liana jobs` no longer lists it")
+	}
 }
 
 // confirmationReason returns why the user must confirm the schema change from current to next, or
 // "" if no confirmation is needed.
 func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema) string {
-	const maxNames = 3
-	dropped := next.DroppedSince(current.Version)
-	if risks := next.RisksToPeriods(current); len(risks) > 0 {
-		for _, description := range dropped {
-			risks = append(risks, "it drops "+description)
+	const maxReasons = 3
+	reasons := abbreviate(next.RisksToPeriods(current), maxReasons)
+
+	// A search that fails counts as having found data.
+	if gaps, probe := next.UncoveredData(current); probe != nil {
+		if hasData, err := s.schemas.MayLoseData(ctx, probe); hasData || err != nil {
+			reasons = append(reasons, abbreviate(gaps, maxReasons)...)
 		}
-		return strings.Join(abbreviate(risks, maxNames), ", and ")
 	}
-	if len(dropped) == 0 {
-		return ""
+
+	if dropped := next.DroppedSince(current.Version); len(dropped) > 0 {
+		if risk := s.riskOfDrops(ctx, current, next); risk != "" || len(reasons) > 0 {
+			reasons = append(reasons, "it drops "+strings.Join(abbreviate(dropped, maxReasons), ", ")+risk)
+		}
 	}
-	reason := "it drops " + strings.Join(abbreviate(dropped, maxNames), ", ")
-	switch mayLose, err := s.drops.MayLoseData(ctx, next); {
+	return strings.Join(reasons, ", and ")
+}
+
+// riskOfDrops returns the end of a sentence that says why the drops in next need confirmation, or "" if they need none.
+func (s *adminService) riskOfDrops(ctx context.Context, current, next *graph.Schema) string {
+	switch mayLose, err := s.schemas.MayLoseData(ctx, next); {
 	case err != nil:
-		return reason + ", and not all shards could be searched for data that would be lost"
+		return ", and not all shards could be searched for data that would be lost"
 	case mayLose:
-		return reason + ", and data may be lost"
+		return ", and data may be lost"
 	case next.ChangesDefaultDestination(current):
-		return reason + ", which changes a default destination type"
+		return ", which changes a default destination type"
 	}
 	return ""
 }

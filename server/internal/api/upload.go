@@ -114,6 +114,15 @@ func (s *uploadService) BeginLoad(
 		return nil, err
 	}
 
+	// The commit repeats this check, but a rejection then would waste the upload.
+	var types []graph.EdgeType
+	for _, variant := range def.Variants() {
+		types = append(types, variant.ID)
+	}
+	if _, err := s.recomputedByLoad(ctx, sc.Schema, types); err != nil {
+		return nil, err
+	}
+
 	shards, err := s.uploader.BeginLoad(ctx, def, req.GetSource())
 	if err != nil {
 		return nil, err
@@ -167,6 +176,11 @@ func (s *uploadService) CommitUpload(
 	id, err := decodeUploadID(req.GetUpload())
 	if err != nil {
 		return nil, err
+	}
+	if id.Kind == graph.UploadLoad {
+		if err := s.markRecomputed(ctx, id); err != nil {
+			return nil, err
+		}
 	}
 	return &toolsv1.CommitUploadResponse{}, s.uploader.Commit(ctx, id, req.GetDigest())
 }
@@ -225,8 +239,16 @@ func (s *uploadService) encodeShards(shards []graph.UploadShard) []*toolsv1.Uplo
 			Backfilling: sh.Backfilling,
 		}
 
+		// The client waits until the derived counters of its load can be read.
+		schema := s.schema()
+		for _, d := range schema.DerivedCounters() {
+			if d.DependsOn(sh.Types) && schema.IsIncomplete(d.Vertex, d.Metric) {
+				out[i].Backfilling = true
+			}
+		}
+
 		for _, t := range sh.Types {
-			if def, ok := s.schema().EdgeTypeByID(t); ok {
+			if def, ok := schema.EdgeTypeByID(t); ok {
 				out[i].Type = def.Name
 			}
 		}

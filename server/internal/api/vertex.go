@@ -305,7 +305,10 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	}
 
 	resp := &pb.ListJobsResponse{Drop: enc.encodeDropJob(all)}
-	remaining := map[graph.Backfill]float64{} // fraction of all slots that each backfill has left
+	remaining := map[graph.Backfill]float64{}           // fraction of all slots that each backfill has left
+	for _, c := range s.schema().IncompleteCounters() { // It stays listed until it can be read.
+		remaining[graph.Backfill{Vertex: c.Vertex.Type, Metric: c.Metric}] = 0
+	}
 	for _, shard := range all {
 		for _, j := range shard.Vertices[:min(len(shard.Vertices), maxListedJobs-len(resp.Vertices))] {
 			resp.Vertices = append(resp.Vertices, encodeVertexJob(enc.vertex(j.Vertex), j))

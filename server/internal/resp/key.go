@@ -85,7 +85,7 @@ func (p *planner) editKey(k key, kind counter.EditKind, includeDerived bool) {
 
 // editMetrics adds an edit for each metric of a vertex.
 func (p *planner) editMetrics(v graph.Vertex, kind counter.EditKind, includeDerived bool) {
-	for _, m := range p.schema.Metrics(v.Type) {
+	for _, m := range p.schema.ListedMetrics(v.Type) {
 		if includeDerived || !m.Derived {
 			p.batch.addEditToKey(graph.CounterEdit{Counter: graph.CounterRef{Vertex: v, Metric: m.ID}, Kind: kind})
 		}

@@ -67,6 +67,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrLoadRejected":     {graph.ErrLoadRejected, codes.FailedPrecondition, "BULK_LOAD_REJECTED", false},
 	"graph.ErrRankingNotReady":  {graph.ErrRankingNotReady, codes.Unavailable, "RANKING_NOT_READY", true},
 	"graph.ErrTotalsNotReady":   {graph.ErrTotalsNotReady, codes.Unavailable, "TOTALS_NOT_READY", true},
+	"graph.ErrCounterNotReady":  {graph.ErrCounterNotReady, codes.Unavailable, "COUNTER_NOT_READY", true},
 	"graph.ErrLoading":          {graph.ErrLoading, codes.Unavailable, "BULK_LOAD_IN_PROGRESS", true},
 	"graph.ErrSplitRejected":    {graph.ErrSplitRejected, codes.FailedPrecondition, "SPLIT_REJECTED", false},
 	"graph.ErrUnconfirmed":      {graph.ErrUnconfirmed, codes.FailedPrecondition, "CONFIRMATION_REQUIRED", false},

@@ -159,10 +159,12 @@ var rules = []rule{
 	{graph.ErrLoadRejected, "BULK_LOAD_REJECTED", codes.FailedPrecondition, never, short},
 	// The request must wait until a bulk load has ended.
 	{graph.ErrLoading, "BULK_LOAD_IN_PROGRESS", codes.Unavailable, later, hidden},
-	// A shard is still computing the requested ranking.
+	// A shard is still computing the requested ranking, or its metric has no complete period yet.
 	{graph.ErrRankingNotReady, "RANKING_NOT_READY", codes.Unavailable, later, short},
 	// A shard is still counting its edges and metrics, or is computing a new derived counter.
 	{graph.ErrTotalsNotReady, "TOTALS_NOT_READY", codes.Unavailable, later, short},
+	// A derived counter is still being computed from existing data, after a schema change or a bulk load.
+	{graph.ErrCounterNotReady, "COUNTER_NOT_READY", codes.Unavailable, later, short},
 	// The snapshot timed out, or its node restarted. Start the backup again.
 	{graph.ErrSnapshotExpired, "BACKUP_SNAPSHOT_EXPIRED", codes.FailedPrecondition, never, hidden},
 	// A check, export or backup reached a replica that is catching up.

@@ -40,7 +40,7 @@ func TestTightenedLimitsDoNotTrapData(t *testing.T) {
 		"edge add user:1 react note:1 --label a --label b --label c --label d",
 		"edge add user:1 rate note:1 --label old",
 		"edge add user:1 view note:1 --time 2020",
-		"schema put " + clitest.WriteTempFile(t, tightLimits),
+		"schema put --yes " + clitest.WriteTempFile(t, tightLimits),
 		"backup create " + backup,
 	} {
 		original.Want(command, "")
@@ -94,7 +94,7 @@ func TestDisallowedLabelDoesNotBlockRecoveryOfOtherEdges(t *testing.T) {
 	n := clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = clitest.WriteTempFile(t, looseLimits) })
 	n.Want("edge add user:1 rate note:1 --label old", "yes")
 	n.Want("edge add user:1 rate note:2 --label new", "yes")
-	n.Want("schema put "+clitest.WriteTempFile(t, tightLimits), "")
+	n.Want("schema put --yes "+clitest.WriteTempFile(t, tightLimits), "")
 	location := t.TempDir()
 	n.Want("backup create "+location, "")
 	startArchiver(t, n.Info().GRPCAddr, location)

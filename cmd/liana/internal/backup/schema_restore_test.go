@@ -88,7 +88,7 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	n.Want(drop+" --dry-run", "(?s)- drop vertex type clip.*needs --yes.*still version 2")
 	n.Want(drop, "error:.*--yes")
 	n.Want(drop+" --yes --if-version 1", "error:.*if_version")
-	n.Want(drop+" --yes", "version 3")
+	n.Want(drop+" --yes", "version [34] applied") // Version 4 completes the derived counter.
 	n.Want("export edges --edge-type liked_by", `^src.*\nuser:1,like,note:1.*\n$`)
 	n.Await("counter get user:9 total", `\b1\b`)
 	n.Await("jobs", `^.*\n$`)
@@ -97,11 +97,11 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	}
 
 	// Types with the old names start empty, and the derived counter covers an appended destination type.
-	n.Want("schema put "+clitest.ClipSchemaFile(t, "[note, clip]}", "note}"), "version 4")
+	n.Want("schema put "+clitest.ClipSchemaFile(t, "[note, clip]}", "note}"), "version 5")
 	n.Await("edge count user:1 like", `^1\n`)
 	n.Await("counter get note:1 views", `\b0\b`)
 	n.Await("edge add user:3 like clip:5", "")
-	n.Want("schema put "+clitest.ClipSchemaFile(t), "version 5")
+	n.Want("schema put "+clitest.ClipSchemaFile(t), "version 6")
 	n.Await("edge add user:9 wrote clip:5", "")
 	n.Await("counter get user:9 total", `\b2\b`)
 	n.Want("check --cluster", "clean")

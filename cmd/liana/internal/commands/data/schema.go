@@ -43,7 +43,8 @@ func newSchemaPutCommand(env *cli.Env) *cobra.Command {
 
 Types and metrics that FILE omits are dropped. If they may have data, the command asks for
 confirmation, so a script must add --yes. To rename one and keep its data, change its name and add
-"renamed_from: OLD_NAME".
+"renamed_from: OLD_NAME". The command also asks before it changes a rule that affects only later
+writes, such as a ttl. A file whose version is outdated changes nothing.
 
 After a rename or a drop, a sink automatically publishes all data again. With "sink.start: now",
 it publishes a GAP event instead.`,
@@ -116,7 +117,7 @@ func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool
 	switch {
 	case resp.GetPending():
 		fmt.Fprintf(w, "schema version %d is stored, but not every shard has confirmed it; "+
-			"check `liana cluster status` and repeat this command\n",
+			"the cluster finishes the change once `liana cluster status` is healthy\n",
 			resp.GetVersion())
 	case !resp.GetChanged():
 		fmt.Fprintf(w, "schema unchanged (version %d)\n", resp.GetVersion())

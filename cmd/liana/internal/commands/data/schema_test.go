@@ -102,7 +102,7 @@ func TestWatchEndsAfterRenameOrDrop(t *testing.T) {
 		"vertex.type":     n.StartWatch(&lianav1.WatchRequest{Vertex: &lianav1.Vertex{Type: "note", Id: "1"}}),
 	}
 	n.Want("schema put "+clitest.ClipSchemaFile(t, "name: like", "name: love, renamed_from: like", "sum: like",
-		"sum: love", "name: note", "name: note, ids: string"), "version 2")
+		"sum: love", "name: note", "name: note, ids: string"), "applied")
 	n.Await("edge add user:1 love note:a", "yes")
 	for field, wait := range watches {
 		err := wait()
@@ -116,7 +116,7 @@ func TestWatchEndsAfterRenameOrDrop(t *testing.T) {
 	}
 
 	n.Want("schema put "+clitest.ClipSchemaFile(t, "name: like", "name: love", "sum: like", "sum: love",
-		"name: note", "name: note, ids: string", "liked_by", "loved_by")+" --yes", "version 3")
+		"name: note", "name: note, ids: string", "liked_by", "loved_by")+" --yes", "applied")
 	if err := unaffected(); err.Metadata["field"] != "edge_types[0]" || !strings.Contains(err.Message, "liked_by") {
 		t.Errorf("got %v, want an error for liked_by, which only the last change renames", err)
 	}
