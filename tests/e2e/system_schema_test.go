@@ -115,6 +115,9 @@ type modelSchema struct {
 	onlyRanking string
 	// calendar is that of all metrics with periods.
 	calendar modelCalendar
+	// viewPeriods is the option that gives periods to the views and to their sum, or "". The model does not know those
+	// periods, so they exist only while the clients pause.
+	viewPeriods string
 }
 
 const (
@@ -247,6 +250,9 @@ func (s modelSchema) yaml() string {
 			if m.periods {
 				options += s.calendar.option()
 			}
+			if m.name == "views" || m.sum == "views" {
+				options += s.viewPeriods
+			}
 			fmt.Fprintf(&b, "  - {%s%s}\n", nameFields(m.name), options)
 		}
 	}
@@ -373,13 +379,26 @@ func (s *systemRun) maybeRenameAndDrop(rng *rand.Rand) error {
 	return s.renameAndDrop(rng)
 }
 
+// putSchema applies the schema of the model, and waits until all shards use it.
 func (s *systemRun) putSchema(rng *rand.Rand, confirm bool) error {
-	s.schemaVersion++
 	return s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
 		resp, err := d.admin.PutSchema(ctx, &pb.PutSchemaRequest{Yaml: s.schema.yaml(), Confirm: confirm})
 		if resp.GetPending() {
 			err = fmt.Errorf("%w: a shard has not confirmed the schema", errTransient)
 		}
-		return cmp.Or(err, checkOneOf("schema version", resp.GetVersion(), s.schemaVersion))
+		if err != nil {
+			return err
+		}
+		return s.advanceSchemaVersion(resp.GetVersion())
 	})
+}
+
+// advanceSchemaVersion records the version after a change. The cluster adds versions of its own, when it confirms
+// periods and when it starts or finishes computing a derived counter.
+func (s *systemRun) advanceSchemaVersion(version uint64) error {
+	if version <= s.schemaVersion {
+		return fmt.Errorf("the schema has version %d after a change of version %d", version, s.schemaVersion)
+	}
+	s.schemaVersion = version
+	return nil
 }

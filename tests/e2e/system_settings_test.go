@@ -17,9 +17,14 @@ func linearizableCount(edgeType string) *pb.CountEdgesRequest {
 }
 
 // changeLimits alternately tightens and loosens the limits. The nodes' --schema file keeps the old ones.
-// The clients expect the new limits as soon as the call has returned.
+// The clients expect the new limits as soon as the call has returned. It also adds and removes periods.
 func (s *systemRun) changeLimits(rng *rand.Rand) error {
 	defer s.pauseClients()()
+	if err := s.addViewPeriods(rng); err != nil {
+		return err
+	}
+
+	s.schema.viewPeriods = ""
 	if s.schema.slack < 0 {
 		s.schema.slack = 5
 	} else {
@@ -28,7 +33,7 @@ func (s *systemRun) changeLimits(rng *rand.Rand) error {
 	for _, c := range s.clients {
 		c.model.schema.slack = s.schema.slack
 	}
-	return s.putSchema(rng, false)
+	return s.putSchema(rng, true)
 }
 
 func (s *systemRun) checkSettings(rng *rand.Rand) error {

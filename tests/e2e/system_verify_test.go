@@ -86,7 +86,8 @@ func (s *systemRun) awaitBackgroundWork(rng *rand.Rand) error {
 			}
 		}
 		return errors.Join(schemaErr, jobsErr, err,
-			checkOneOf("schema version", schema.GetVersion(), s.schemaVersion),
+			checkOneOf(fmt.Sprintf("schema version %d is at least %d", schema.GetVersion(), s.schemaVersion),
+				schema.GetVersion() >= s.schemaVersion, true),
 			checkOneOf("drop job", jobs.GetDrop(), nil),
 			checkOneOf("running jobs", len(jobs.GetVertices())+len(jobs.GetBackfills()), 0))
 	})
