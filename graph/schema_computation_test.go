@@ -3,8 +3,9 @@ package graph
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestMarkOfIncompleteCounterSurvivesOtherChanges(t *testing.T) {
@@ -28,7 +29,7 @@ func TestMarkOfIncompleteCounterSurvivesOtherChanges(t *testing.T) {
 }
 
 func TestCachesAreDistrustedUntilPartialValuesHaveExpired(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		md := NewMetadata(InitialOwners(1), nil, time.Now)
 		check := func(when string, ref CounterRef, want bool) {
 			if got := md.MayCacheIncomplete([]Lookup{CounterLookup(ref)}, time.Second); got != want {
