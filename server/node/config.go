@@ -300,7 +300,7 @@ func (c Config) readSchema() (*graph.Schema, error) {
 	if err != nil {
 		return nil, configErrorf("schema: %w", err)
 	}
-	schema, err := graph.ParseSchema(text)
+	schema, err := graph.ReadSchema(text)
 	if err != nil {
 		return nil, configErrorf("%s: %w", c.Schema, err)
 	}

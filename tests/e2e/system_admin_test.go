@@ -50,7 +50,7 @@ func systemAdminOps() []adminOp {
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
-		{name: "change the limits", run: (*s).changeLimits},
+		{name: "change the limits and periods", before: (*s).readDuringBackfill, run: (*s).changeLimits},
 		{name: "import", run: forToolEdgeTypes((*s).importEdges), usesCLI: true},
 		bulkLoadOp(),
 		{name: "export and import", before: (*s).exportAndImport, usesCLI: true},
