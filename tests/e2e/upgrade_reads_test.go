@@ -33,8 +33,9 @@ func wantSameAnswers(got, want *daemon, read func(*daemon, answers) error) {
 		}
 
 		if !maps.Equal(gotAnswers, wantAnswers) {
-			return fmt.Errorf("unexpected:\n%.4000s\nmissing:\n%.4000s",
-				strings.Join(gotAnswers.lacking(wantAnswers), "\n"), strings.Join(wantAnswers.lacking(gotAnswers), "\n"))
+			unexpected := strings.Join(gotAnswers.lacking(wantAnswers), "\n")
+			missing := strings.Join(wantAnswers.lacking(gotAnswers), "\n")
+			return fmt.Errorf("unexpected:\n%.4000s\nmissing:\n%.4000s", unexpected, missing)
 		}
 		return nil
 	})

@@ -163,11 +163,12 @@ func (u *upgradeLoad) exercise() {
 func verifyRestoreNeedsNewRelease(older, newer release, newNode *daemon, backups string) {
 	t := newNode.t
 	t.Helper()
+	want := fmt.Sprint("requires feature level ", graph.CurrentFeatureLevel)
 	for name, err := range map[string]error{
 		"CLI":  older.run(newNode, "restore", backups),
 		"node": newer.run(older.startEmpty(t), "restore", backups),
 	} {
-		if err == nil || !strings.Contains(err.Error(), fmt.Sprint("requires feature level ", graph.CurrentFeatureLevel)) {
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("restore with the older %s: got %v, want an error about the level", name, err)
 		}
 	}

@@ -158,11 +158,9 @@ func (w *optionWriter) request() proto.Message {
 		}
 	case n < 30:
 		e := w.edge()
-		if e.Type != "follow" {
-			e.Time = sometimes(w, 4, e.Time) // A type without conflicts has no use for the time of a delete.
-		}
+		deleteTime, edgeTime := w.deleteTimes(e)
 		return &pb.DeleteEdgeRequest{
-			Src: e.Src, Type: e.Type, Dst: e.Dst, Labels: e.Labels, Time: e.Time,
+			Src: e.Src, Type: e.Type, Dst: e.Dst, Labels: e.Labels, Time: deleteTime, EdgeTime: edgeTime,
 			Conditions: w.conditions(), AllowOld: w.oneIn(8), Allow1970: w.oneIn(8), ReturnCount: w.oneIn(4),
 			Wait: w.wait(), Token: w.token, RequestId: w.requestID(), Writer: w.writer(),
 		}
@@ -254,11 +252,10 @@ func (w *optionWriter) mutation() *pb.Mutation {
 		Conditions: w.conditions(),
 	}
 
-	if m.Op != pb.MutationOp_DELETE || e.Type == "follow" {
-		m.Time = e.Time
-	}
-	if m.Op != pb.MutationOp_DELETE {
-		m.Properties, m.ExpireAt = e.Properties, e.ExpireAt
+	if m.Op == pb.MutationOp_DELETE {
+		m.Time, m.EdgeTime = w.deleteTimes(e)
+	} else {
+		m.Time, m.Properties, m.ExpireAt = e.Time, e.Properties, e.ExpireAt
 	}
 	if m.Op == pb.MutationOp_ADD {
 		m.Quota = w.quota()
@@ -267,6 +264,14 @@ func (w *optionWriter) mutation() *pb.Mutation {
 		m.UpdateMask = w.mask()
 	}
 	return m
+}
+
+// deleteTimes returns the two times of a delete. Only a type with conflicts accepts the first one.
+func (w *optionWriter) deleteTimes(e *pb.Edge) (deleteTime, edgeTime int64) {
+	if e.Type == "follow" && !w.oneIn(4) {
+		return daysAgo(pickOne(w, 0, 2, 10)), 0
+	}
+	return 0, sometimes(w, 2, e.Time)
 }
 
 func (w *optionWriter) counter() *pb.CounterRef {

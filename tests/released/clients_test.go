@@ -2,7 +2,6 @@ package released
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,11 +29,7 @@ func TestReleasedClientsWorkWithThisServer(t *testing.T) {
 	needServer(t)
 
 	// The released artifacts can have the same version as today's, so they get a Maven repository of their own.
-	// It reads all libraries from the user's.
-	home, err := os.UserHomeDir()
-	must(t, err)
-	t.Setenv("MAVEN_ARGS", fmt.Sprintf("-Dmaven.repo.local=%s -Dmaven.repo.local.tail=%s -Dmaven.test.failure.ignore",
-		filepath.Join(source, ".m2"), filepath.Join(home, ".m2", "repository")))
+	t.Setenv("MAVEN_ARGS", "-Dmaven.test.failure.ignore -Dmaven.repo.local="+filepath.Join(source, ".m2"))
 	t.Setenv("LIANA_CLIENTS", "1")
 
 	// Each check builds what the later ones need.
