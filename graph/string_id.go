@@ -15,6 +15,8 @@ type StringID struct {
 	Type VertexType
 	Text string
 	Hash uint64 // hash of Type and Text
+	// ForWrite makes a lookup treat the ID as unknown if it awaits its erasure, so that the caller interns it again.
+	ForWrite bool
 }
 
 // ValidateStringID checks the length and encoding of a string ID.

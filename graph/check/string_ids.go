@@ -15,7 +15,7 @@ import (
 // type uses string IDs. The vertices inside an edge list need no separate check. Each edge is also
 // stored under its other vertex, so the scan visits that vertex too.
 func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
-	owner, _ := codec.ParseMarkKey(row.Key)
+	owner, isMark := codec.ParseMarkKey(row.Key)
 	switch row.Kind {
 	case codec.FamilyList:
 		owner = row.List.Vertex
@@ -28,9 +28,11 @@ func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
 	}
 	s.lastOwner = owner
 
-	switch text, err := codec.ReadStringID(v.Snapshot, owner); {
+	stored, err := codec.ReadStringIDRow(v.Snapshot, owner)
+	switch text := stored.Text(); {
 	case err != nil:
 		return err
+	case stored.IsErased() && isMark: // A node that has cached the ID can still start a job for the empty vertex.
 	case text == "" && v.Recoveries.MayHaveLostStringIDs():
 		s.lostOwner = owner
 		s.report.repairableFaultf("%s: a recovery of shard %d has lost the string ID of the vertex",

@@ -3,6 +3,8 @@ package dictionary
 import (
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -79,6 +81,9 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 	return changed, nil
 }
 
+// maxWriteStaleness limits the age of the row on which a write relies. An ID stays retired for much longer.
+const maxWriteStaleness = time.Minute
+
 // load returns the internal ID of each miss. It tries the cheapest source first. A read takes at most one round
 // of calls to other nodes, unless it accepts older data, or is linearizable and this node is in a standby region.
 func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, error) {
@@ -108,9 +113,17 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 	// A read that accepts older data must find the known IDs even if their shard has no leader.
 	avoidsLeader := !confirm || isStandby || opts.MaxStaleness > 0
 	tryStale := func(i int) bool { return avoidsLeader || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
+	creates := slices.ContainsFunc(b.misses, func(m miss) bool { return m.create })
+	if creates {
+		first.MaxStaleness = min(first.MaxStaleness, maxWriteStaleness)
+		confirm = true // The first lookup misses retired IDs, even those that the batch only reads.
+	}
+
+	setForWrite(ids, creates)
 	if err := lookup(first, tryStale); err != nil {
 		return nil, err
 	}
+	setForWrite(ids, false)
 
 	err := fetch(ids, internal, func(i int) bool { return b.misses[i].create && unknown(i) },
 		func(part []graph.StringID) ([]uint64, error) { return store.InternIDs(ctx, part) })
@@ -118,4 +131,11 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 		err = lookup(graph.ReadOptions{Level: graph.Linearizable}, unknown)
 	}
 	return internal, err
+}
+
+// setForWrite gives all IDs the same value, so that the occurrences of one string stay equal and share a result.
+func setForWrite(ids []graph.StringID, forWrite bool) {
+	for i := range ids {
+		ids[i].ForWrite = forWrite
+	}
 }

@@ -86,8 +86,8 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 const standbyDelay = 50 * time.Millisecond
 
 // Strings returns the string IDs of vertices. A vertex that is not in the dictionary, such as a placeholder or
-// one whose entry was lost, yields "" instead of an error, so that it cannot make a whole list unreadable or block
-// a change stream.
+// one whose entry was lost or erased, yields "" instead of an error, so that it cannot make a whole list unreadable or
+// block a change stream.
 func (d *Dictionary) Strings(ctx context.Context, vertices []graph.Vertex) ([]string, error) {
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {

@@ -33,6 +33,8 @@ const (
 	JobChanged
 	// SchemaChanged is a shard's adoption of a schema. It sets Schema, and has no valid Slot.
 	SchemaChanged
+	// StringIDRetired precedes the erasure of a string ID. It sets Vertex and StringID.
+	StringIDRetired
 )
 
 // A Change is a record of the change archive. Its times are in Unix microseconds.
@@ -55,6 +57,9 @@ type Change struct {
 
 	Job    *Job
 	Schema *graph.Schema
+
+	Vertex   graph.Vertex
+	StringID string
 
 	receiptKey string
 }
@@ -86,7 +91,7 @@ func (c *Change) IsReceiptOf(key string) bool {
 }
 
 // ForEachChange calls fn with the changes in archived change log rows. fn must not retain the pointer. It omits
-// free-form counters, string IDs, quotas and feature levels.
+// free-form counters, quotas, feature levels, and the other changes of string IDs.
 func ForEachChange(rows [][]byte, fn func(*Change) error) error {
 	var c Change
 	for _, row := range rows {
@@ -157,6 +162,14 @@ func (c *Change) decodeState(rec *codec.Record) (err error) {
 		c.Kind = JobChanged
 		c.Job, err = decodeJob(v, rec.Props)
 		return err
+	}
+	if v, ok := codec.VertexOfKey(key); ok && codec.IsStringIDKey(key) {
+		if row := codec.StringIDRow(rec.Props); row.IsRetired() {
+			c.Kind = StringIDRetired
+			c.Vertex = v
+			c.StringID = row.Text()
+		}
+		return nil
 	}
 	if suffix, ok := strings.CutPrefix(rec.Key, string(codec.SlotTombstonePrefix(uint16(c.Slot)))); ok {
 		return c.decodeTombstone([]byte(suffix), rec.Props)

@@ -109,7 +109,8 @@ func (r *replayer) addRow(ctx context.Context, row []byte) (err error) {
 
 // selects reports whether to replay rec, which is late if it was committed after the end of the replay. An
 // edge can have an earlier commit time than the string ID of its destination, because the clocks of two shards
-// differ. Late string IDs are therefore replayed too. An unused one is not visible.
+// differ. Late string IDs are therefore replayed too. An unused one is not visible. A late retirement
+// or erasure is not, because the vertex may still have data.
 func (r *replayer) selects(rec *codec.Record, late bool) bool {
 	if rec.Kind != codec.RecState {
 		return !late
@@ -117,7 +118,7 @@ func (r *replayer) selects(rec *codec.Record, late bool) bool {
 
 	key := []byte(rec.Key)
 	v, _ := codec.VertexOfKey(key)
-	if late && codec.IsStringIDKey(key) {
+	if late && codec.IsStringIDKey(key) && codec.StringIDRow(rec.Props).IsInUse() {
 		if !r.schema.HasVertexType(v.Type) {
 			r.unknownIDs = append(r.unknownIDs, *rec)
 		}

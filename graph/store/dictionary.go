@@ -9,12 +9,13 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the ID
-// of StringID.Placeholder.
+// LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown or erased string
+// yields the ID of StringID.Placeholder.
 func (r *Reader) LookupIDs(ctx context.Context, opts graph.ReadOptions, ids []graph.StringID, internal []uint64) error {
 	return readDictionary(ctx, r, opts, ids, graph.StringID.Slot, func(i int, v *view.View) error {
-		vertex, found, err := ids[i].Probe(v.StringID)
-		if !found {
+		vertex, row, err := codec.FindStringID(ids[i], v.StringIDRow)
+		mustIntern := ids[i].ForWrite && row.IsRetired()
+		if row.Text() == "" || mustIntern {
 			vertex = ids[i].Placeholder()
 		}
 		internal[i] = vertex.ID

@@ -58,6 +58,7 @@ type jobWorker struct {
 	waits   map[jobID]*jobWait
 	barrier outboxBarrier
 	trimmer periodTrimmer
+	sweeper idSweeper
 	// fanOutsStarted is when the waiting fan-outs of each shard were last started.
 	fanOutsStarted map[uint32]time.Time
 	// hasLongList is true if the current pass has found more than maxJobsPerCommand jobs in a shard.
@@ -82,7 +83,7 @@ type jobWait struct {
 }
 
 func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, transport *replica.Transport) *jobWorker {
-	return &jobWorker{
+	w := &jobWorker{
 		replicas:       replicas,
 		edgesPerSecond: cfg.JobEdgesPerSecond,
 		log:            cfg.Logger,
@@ -93,6 +94,8 @@ func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, tran
 		trimmer:        periodTrimmer{meta: meta, searches: map[uint32]*periodSearch{}},
 		fanOutsStarted: map[uint32]time.Time{},
 	}
+	w.sweeper = idSweeper{meta: meta, barrier: &w.barrier, sweeps: map[uint32]*idSweep{}}
+	return w
 }
 
 func (w *jobWorker) run(ctx context.Context) {
@@ -136,8 +139,8 @@ func (w *jobWorker) run(ctx context.Context) {
 }
 
 // step does a little of each kind of background work on a shard: deleting the rows of dropped types, expired periods
-// and an aborted bulk load, the fan-outs and one backfill of derived counters, and some vertex jobs. It returns the
-// number of edges to charge to the rate limit, and whether work remains.
+// and an aborted bulk load, erasing unused string IDs, the fan-outs and one backfill of derived counters, and some
+// vertex jobs. It returns the number of edges to charge to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {
 		return 0, false
@@ -157,7 +160,12 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		w.log.Error("failed to delete expired periods", "shard", r.ID, "error", err)
 	}
 
-	edges += w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
+	swept, err := w.sweeper.step(ctx, r, v)
+	if err != nil {
+		w.log.Error("failed to erase unused string IDs", "shard", r.ID, "error", err)
+	}
+
+	edges += swept + w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
 	if len(v.Backfills)+len(v.FanOuts)+len(v.Jobs) == 0 {
 		return edges, false
 	}

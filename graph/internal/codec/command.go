@@ -48,6 +48,7 @@ const (
 	CmdCorrect       byte = 0x46 // Corrections
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 	CmdGuard         byte = 0x51 // schema version | another command
+	CmdSweepIDs      byte = 0x52 // StringIDSweep
 
 	// countRequestsPrefix never starts a command in the log; see PrependCountRequests.
 	countRequestsPrefix byte = 0xfe

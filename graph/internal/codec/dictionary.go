@@ -2,7 +2,6 @@ package codec
 
 import (
 	"encoding/binary"
-	"errors"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
@@ -10,7 +9,7 @@ import (
 )
 
 // StringIDKey returns the key of the row that maps a vertex's integer ID to its string ID. The
-// row's value is the string.
+// row's value is a StringIDRow.
 func StringIDKey(v graph.Vertex) []byte {
 	return append(AppendVertexKey(make([]byte, 0, len(VertexPrefix{})+1), v), FamilyStringID)
 }
@@ -20,13 +19,10 @@ func IsStringIDKey(key []byte) bool {
 	return len(key) == len(VertexPrefix{})+1 && key[len(key)-1] == FamilyStringID
 }
 
-// ReadStringID returns the string ID of a vertex, or "" if it has no dictionary row.
+// ReadStringID returns the string ID of a vertex, or "" if it has none or that has been erased.
 func ReadStringID(r kv.Reader, v graph.Vertex) (string, error) {
-	row, err := r.Get(nil, StringIDKey(v))
-	if errors.Is(err, kv.ErrNotFound) {
-		return "", nil
-	}
-	return string(row), err
+	row, err := ReadStringIDRow(r, v)
+	return row.Text(), err
 }
 
 // EncodeIntern returns a command that assigns integer IDs to the string IDs at the given indexes.

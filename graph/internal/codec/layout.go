@@ -54,6 +54,7 @@ var layouts = indexLayouts(
 	layoutOf[Split]("Child At"),
 	layoutOf[StageChange]("Incident From To"),
 	layoutOf[StreamPosition]("Shard Position"),
+	layoutOf[StringIDSweep]("Retire Revive Erase RetiredBy"),
 	layoutOf[Total]("Type Edges"),
 	layoutOf[TotalsCheckpoint]("Position Timeline First Slots"),
 	layoutOf[Trim]("UpTo Acked"),

@@ -71,6 +71,9 @@ var commands = [256]command{
 		apply: func(m *Machine, b []byte) (any, error) { return m.ids.applyIntern(b) },
 		flags: deferrable | fromClients,
 	},
+	codec.CmdSweepIDs: decoded(droppedInRestore, func(m *Machine, c codec.StringIDSweep) (any, error) {
+		return nil, m.ids.applySweep(c)
+	}),
 	codec.CmdEdit: {
 		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyEdits(b) },
 		flags: deferrable | fromClients,

@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"fmt"
+	"math"
 	"math/rand"
 	"reflect"
 	"strings"
@@ -288,6 +289,15 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		return codec.EncodeTrimPeriods(keys)
 	case 27:
 		id := graph.StringID{Type: stringVertexType, Text: fmt.Sprint(rng.Intn(9)), Hash: uint64(rng.Intn(2)) << 63}
+		if rng.Intn(2) == 0 {
+			first, _, _ := id.Probe(func(graph.Vertex) (string, error) { return "", nil })
+			sweeps := []codec.StringIDSweep{
+				{Retire: []graph.Vertex{first}},
+				{Revive: []graph.Vertex{first}},
+				{Retire: []graph.Vertex{first}, Erase: []graph.Vertex{first}, RetiredBy: math.MaxInt64},
+			}
+			return sweeps[rng.Intn(len(sweeps))].Encode()
+		}
 		colliding := graph.StringID{Type: id.Type, Text: fmt.Sprint(rng.Intn(9)), Hash: id.Hash}
 		return codec.EncodeIntern([]graph.StringID{id, colliding}, []int{0, 1})
 	default:

@@ -141,7 +141,7 @@ func (m *Machine) replayState(rec *codec.Record) error {
 		return err
 	case !m.meta.schema.HasVertexType(v.Type):
 	case codec.IsStringIDKey(key):
-		m.lists.unwritten.SetStringID(v, string(rec.Props))
+		m.lists.unwritten.SetStringID(v, codec.StringIDRow(rec.Props))
 	default:
 		return m.jobs.replayMark(v, rec.Props)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/kv/invariants"
 )
@@ -30,7 +31,7 @@ type Unwritten struct {
 	stripes [unwrittenStripes]listChanges
 
 	stringsMu sync.RWMutex
-	stringIDs map[graph.Vertex]string
+	stringIDs map[graph.Vertex]codec.StringIDRow
 
 	bytes        int
 	lastPosition graph.Position // of the newest add
@@ -324,25 +325,25 @@ func (s *listChanges) visiblePage(v *View, l *graph.ListKey, id edgelist.PageID)
 	return nil, false
 }
 
-// SetStringID records the string ID of a vertex. All views see it at once, which is harmless because
-// the assignment is committed and never changes.
-func (u *Unwritten) SetStringID(x graph.Vertex, text string) {
-	u.bytes += entryBytes + len(text)
+// SetStringID records the dictionary row of a vertex. All views see it at once, which is harmless because
+// the row is committed, and the assignment never changes.
+func (u *Unwritten) SetStringID(x graph.Vertex, row codec.StringIDRow) {
+	u.bytes += entryBytes + len(row)
 
 	u.stringsMu.Lock()
 	defer u.stringsMu.Unlock()
 
 	if u.stringIDs == nil {
-		u.stringIDs = map[graph.Vertex]string{}
+		u.stringIDs = map[graph.Vertex]codec.StringIDRow{}
 	}
-	u.stringIDs[x] = text
+	u.stringIDs[x] = row
 }
 
-// StringIDs returns the IDs that were passed to SetStringID. The caller must not modify the map.
-func (u *Unwritten) StringIDs() map[graph.Vertex]string { return u.stringIDs }
+// StringIDs returns the rows that were passed to SetStringID. The caller must not modify the map.
+func (u *Unwritten) StringIDs() map[graph.Vertex]codec.StringIDRow { return u.stringIDs }
 
-// stringID returns the string ID of a vertex, or "" if u does not have it. u may be nil.
-func (u *Unwritten) stringID(x graph.Vertex) string {
+// stringID returns the dictionary row of a vertex, or "" if u does not have it. u may be nil.
+func (u *Unwritten) stringID(x graph.Vertex) codec.StringIDRow {
 	if u == nil {
 		return ""
 	}

@@ -40,6 +40,8 @@ type history struct {
 	// receipts holds the positions at which values were recovered, because a deletion removes the stored receipts.
 	// It covers only the vertices with jobs.
 	receipts map[receiptKey]graph.Position
+	// retiredIDs holds the string IDs that the cluster may have erased since the base.
+	retiredIDs map[graph.Vertex]string
 }
 
 // An edgeKey identifies an edge. The source of a symmetric edge is the vertex with the smaller ID.
@@ -117,6 +119,7 @@ func newHistory(opts *Options, m *incident) *history {
 		edges:            map[edgeKey]*edgeHistory{},
 		counters:         map[graph.CounterRef]*counterHistory{},
 		receipts:         map[receiptKey]graph.Position{},
+		retiredIDs:       map[graph.Vertex]string{},
 	}
 
 	h.addTypes(m.base.rows.Schema)
@@ -178,6 +181,8 @@ func (h *history) catchUp(ctx context.Context) error {
 		case restore.SchemaChanged:
 			h.addTypes(c.Schema)
 			h.schemas = append(h.schemas, *c)
+		case restore.StringIDRetired:
+			h.retiredIDs[c.Vertex] = c.StringID
 		case restore.MetricChanged:
 			h.applyCounter(c)
 		case restore.ReceiptStored:

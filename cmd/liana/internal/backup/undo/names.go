@@ -15,7 +15,8 @@ import (
 
 // nameVertices returns the names that vertices have in the cluster. An ID is empty if the string ID is lost.
 //
-// The cluster keeps the string ID of a deleted vertex. In the backup, each neighbor's would be in another block.
+// The cluster keeps the string ID of an empty vertex for a while, and the history has those that it has erased since.
+// In the backup, each neighbor's would be in another block.
 func (u *Undo) nameVertices(ctx context.Context, vertices []graph.Vertex) (map[graph.Vertex]*lianav1.Vertex, error) {
 	names := map[graph.Vertex]*lianav1.Vertex{}
 	var unknown []graph.Vertex
@@ -26,6 +27,7 @@ func (u *Undo) nameVertices(ctx context.Context, vertices []graph.Vertex) (map[g
 		names[v] = &lianav1.Vertex{Type: u.live.VertexTypeName(v.Type)}
 		if u.live.StringIDs(v.Type) {
 			unknown = append(unknown, v)
+			names[v].Id = u.history.retiredIDs[v]
 		} else {
 			names[v].Id = lianav1.FormatID(v.ID)
 		}
@@ -44,7 +46,7 @@ func (u *Undo) nameVertices(ctx context.Context, vertices []graph.Vertex) (map[g
 					return fmt.Errorf("the cluster returned the unknown position %d", c.Position)
 				}
 				name := names[batch[c.Position-1]]
-				name.Id = mentionedID(c, name.Type)
+				name.Id = cmp.Or(mentionedID(c, name.Type), name.Id)
 			}
 			return nil
 		})
