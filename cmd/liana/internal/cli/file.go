@@ -9,8 +9,16 @@ import (
 )
 
 // WriteFileAtomic calls fill to write a temporary file, syncs it and renames it to name. Readers
-// never see a partial file, and an existing file is kept if fill fails.
+// never see a partial file, and an existing file is kept if fill fails. It follows a symbolic link to an
+// existing file, and refuses to replace anything but a regular file.
 func WriteFileAtomic(name string, mode os.FileMode, fill func(w io.Writer) error) (err error) {
+	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("writing %s: it is not a regular file, and would be replaced; choose another path", name)
+	}
+	if target, err := filepath.EvalSymlinks(name); err == nil {
+		name = target
+	}
+
 	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.tmp")
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", name, err)
