@@ -103,6 +103,12 @@ func (l *Lookup) getOfVertex(ctx context.Context, v graph.Vertex, key []byte) ([
 	return l.get(ctx, l.shards[graph.SlotOf(v)].ID, key)
 }
 
+// StringID returns the string ID of v, or "" if it has none.
+func (l *Lookup) StringID(ctx context.Context, v graph.Vertex) (string, error) {
+	row, err := l.getOfVertex(ctx, v, codec.StringIDKey(v))
+	return codec.StringIDRow(row).Text(), err
+}
+
 // Job returns the state of v's job.
 func (l *Lookup) Job(ctx context.Context, v graph.Vertex) (*Job, error) {
 	row, err := l.getOfVertex(ctx, v, codec.MarkKey(nil, v))

@@ -53,6 +53,7 @@ func saveCluster(t testing.TB, d *Repository, cluster, name string, rows []kv.Ro
 	t.Helper()
 	m := &Manifest{
 		Name: name, ClusterID: cluster, FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}},
+		Verified: true,
 	}
 	b := Builder{}
 	w := d.NewShardWriter(&m.Shards[0])

@@ -37,7 +37,17 @@ type Manifest struct {
 	Shards       []Shard `json:"shards"`
 	// Verified is true if the backup passed the checks of a restore before its manifest was written.
 	Verified bool `json:"verified,omitempty"`
+	// Rejected is true if the backup was verified, and has been found damaged since. It is set only from
+	// rejectedLevel on.
+	Rejected bool `json:"rejected,omitempty"`
 }
+
+// rejectedLevel is the lowest feature level whose binaries accept the field Manifest.Rejected.
+const rejectedLevel = 2
+
+// IsFromService reports whether the backup service is known to have created the backup. Only the service verifies a
+// backup before it writes the manifest.
+func (m *Manifest) IsFromService() bool { return m.Verified || m.Rejected }
 
 // Shard describes the snapshot of one shard.
 type Shard struct {

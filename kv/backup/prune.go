@@ -38,7 +38,9 @@ func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...stri
 	return r.prune(ctx, keep, "", removeClusters)
 }
 
-// PruneCluster is like Prune, but applies keep to only one cluster, and requires no backup of another.
+// PruneCluster is the form of Prune for the backup service. It applies keep to only one cluster, and requires no
+// backup of another. It spares the backups that the service has not created, but not the changes after them, which
+// would otherwise accumulate forever.
 func (r *Repository) PruneCluster(
 	ctx context.Context, cluster string, keep int, removeClusters ...string,
 ) (PruneResult, error) {
@@ -132,10 +134,15 @@ func (r *Repository) planPrune(
 		id := m.ClusterID
 		backups[id] = append(backups[id], name)
 		limited := only == "" || only == id
+		isOutdated := limited && len(backups[id]) > keep
+		isUnwanted := isOutdated || slices.Contains(removeClusters, id)
 		switch {
+		case isUnwanted && only != "" && !m.IsFromService():
+			plan.retain[name] = kindReference
+			continue
 		case slices.Contains(removeClusters, id):
 			plan.remove = append(plan.remove, name)
-		case limited && len(backups[id]) > keep:
+		case isOutdated:
 			plan.remove = append(plan.remove, name)
 			plan.retain[backups[id][0]] = kindRequirement
 		case limited && len(plan.retain) == 0:
@@ -162,7 +169,7 @@ func (r *Repository) planPrune(
 			return plan, fmt.Errorf("%s contains no backup of cluster %q", r.location, id)
 		}
 	}
-	if len(plan.retain) == 0 {
+	if len(plan.clusters) == 0 {
 		return plan, fmt.Errorf("no backup would remain in %s; back up another cluster to it first", r.location)
 	}
 

@@ -180,6 +180,7 @@ func (r *Repository) MarkUnverified(ctx context.Context, name string) error {
 	}
 
 	m.Verified = false
+	m.Rejected = m.FeatureLevel >= rejectedLevel
 	return r.writeManifest(ctx, m)
 }
 

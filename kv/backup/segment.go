@@ -165,6 +165,27 @@ func (r *Repository) ReadSegments(ctx context.Context, chain Chain, visit func(*
 	return nil
 }
 
+// ReadIntactSegments calls visit with each of the segments that is not damaged, and returns the number of the others.
+func (r *Repository) ReadIntactSegments(
+	ctx context.Context, infos []SegmentInfo, visit func(*Segment) error,
+) (damaged int, _ error) {
+	for batch := range slices.Chunk(infos, concurrency) {
+		segments, err := r.readConcurrently(ctx, batch, true)
+		if err != nil {
+			return 0, err
+		}
+
+		for _, s := range segments {
+			if s == nil {
+				damaged++
+			} else if err := visit(s); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return damaged, nil
+}
+
 // readConcurrently reads a batch of segments. If skipDamaged is set, the result has nil for each one that is damaged.
 func (r *Repository) readConcurrently(ctx context.Context, batch Chain, skipDamaged bool) ([]*Segment, error) {
 	segments := make([]*Segment, len(batch))

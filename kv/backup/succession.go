@@ -20,6 +20,27 @@ func (r *Repository) NewestBackups(ctx context.Context) (newest []*Manifest, _ e
 	return newest, err
 }
 
+// ChainsFrom returns the chains of a cluster, and of the clusters that were restored from it directly or indirectly.
+func (r *Repository) ChainsFrom(ctx context.Context, cluster string) (found []Chain, _ error) {
+	backups, err := r.NewestBackups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	chains, err := r.Chains(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	origins := Succession{}
+	for _, m := range backups {
+		origins[m.ClusterID] = m.RestoredFrom
+	}
+	for _, id := range append(origins.Successors(cluster), cluster) {
+		found = append(found, chains[id]...)
+	}
+	return found, nil
+}
+
 // readableBackups returns the backups whose manifests this version can read, starting with the oldest.
 func (r *Repository) readableBackups(ctx context.Context) (backups []*Manifest, _ error) {
 	names, err := r.Names(ctx)

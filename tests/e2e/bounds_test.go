@@ -147,7 +147,7 @@ func (r *largestRun) removeAndRestoreData() {
 	deletedAt := r.gateway.latestRecoverableTime(r.backups)
 	for at, want := range map[string]sinktest.Data{labeledAt: labeled, deletedAt: r.want} {
 		restored := startEmptyDaemon(r.t)
-		restored.untilCLISucceeds("restore", r.backups, "--to-time", at)
+		restored.untilCLISucceeds("restore", r.backups, "--to-time", at, "--restore-erased")
 		r.untilSuccess("restore to "+at, func(ctx context.Context) error { return checkExport(ctx, restored, want) })
 	}
 }

@@ -1,8 +1,11 @@
 package backup
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"math"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -153,22 +156,16 @@ remaining backup. The remaining backups keep their recoverable ranges. Nothing i
 newest backup lacks a block.
 
 If LOCATION has backups of several clusters, the newest N of each cluster are kept. Use
---remove-cluster to delete all backups of a cluster that you no longer need.`,
+--remove-cluster to delete all backups of a cluster that you no longer need. Without --keep, the
+other clusters then keep all of theirs.`,
 		Example: `  liana backup prune /backup/liana --keep 14
   liana backup prune s3://backups/liana --keep 14
-  liana backup prune s3://backups/liana --keep 14 --remove-cluster CLUSTER_ID`,
+  liana backup prune s3://backups/liana --remove-cluster CLUSTER_ID`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if keep < 1 {
-				return cli.Usagef("--keep: want 1 or more, got %d", keep)
-			}
-			kept := "backup"
-			if keep > 1 {
-				kept = cli.Plural(keep, "backup")
-			}
-			action := fmt.Sprintf("delete all but the newest %s of each cluster in %s", kept, args[0])
-			for _, id := range removeClusters {
-				action += ", and all backups of cluster " + id
+			action, err := describePrune(cmd, args[0], keep, removeClusters)
+			if err != nil {
+				return err
 			}
 			if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 				return err
@@ -178,7 +175,7 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 				return err
 			}
 			defer unlockRepository(env, repo)
-			p, err := repo.Prune(cmd.Context(), keep, removeClusters...)
+			p, err := repo.Prune(cmd.Context(), cmp.Or(keep, math.MaxInt), removeClusters...)
 			if err != nil {
 				return err
 			}
@@ -194,7 +191,27 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 	cmd.Flags().IntVar(&keep, "keep", 0, "number of most recent backups to keep for each cluster")
 	cmd.Flags().StringSliceVar(&removeClusters, "remove-cluster", nil,
 		"delete all backups of the cluster with this `ID`, as shown by \"liana backup list\"")
-	_ = cmd.MarkFlagRequired("keep")
 	cmdutil.AddYesFlag(cmd, env)
 	return withLocation(cmd)
+}
+
+// describePrune validates the flags of "liana backup prune", and returns the action to confirm.
+func describePrune(cmd *cobra.Command, location string, keep int, removeClusters []string) (string, error) {
+	var targets []string
+	switch hasKeep := cmd.Flags().Changed("keep"); {
+	case !hasKeep && len(removeClusters) == 0:
+		return "", cli.Usagef(`required flag "keep" not set; only --remove-cluster works without it`)
+	case !hasKeep:
+	case keep < 1:
+		return "", cli.Usagef("--keep: want 1 or more, got %d", keep)
+	case keep == 1:
+		targets = append(targets, "all but the newest backup of each cluster")
+	default:
+		targets = append(targets, fmt.Sprintf("all but the newest %d backups of each cluster", keep))
+	}
+
+	for _, id := range removeClusters {
+		targets = append(targets, "all backups of cluster "+id)
+	}
+	return "delete " + strings.Join(targets, " and ") + " in " + location, nil
 }

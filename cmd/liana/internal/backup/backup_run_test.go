@@ -86,19 +86,10 @@ func corruptDataBlock(t *testing.T, location string) {
 func TestLocationWithServiceAffectsManualCommands(t *testing.T) {
 	t.Parallel()
 	n, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
-	wantNotice := func(want bool) {
-		t.Helper()
-		r := clitest.Run("--addr", n.Addr, "backup", "create", location)
-		if r.Code != 0 || strings.Contains(r.Stderr, "this backup expires") != want {
-			t.Errorf("got %+v, want a notice of expiry: %t", r, want)
-		}
-	}
-
-	wantNotice(false)
+	n.Run("backup create " + location)
 	clitest.RestoreNewNode(t, location).Await("status", `health +healthy\nbackups +not configured`)
 
 	archiveOnce(t, n.Addr, location)
-	wantNotice(true)
 
 	restored := clitest.RestoreNewNode(t, location)
 	clitest.Poll.Until(t, "the restored cluster expects backups", func() bool {

@@ -34,7 +34,9 @@ func newBackupCreateCommand(env *cli.Env) *cobra.Command {
 
 A backup is a consistent snapshot of all shards. It contains every write that was acknowledged
 before it started. Backups are incremental: blocks that are already in LOCATION are not
-transferred again. If the command is interrupted, no backup is recorded.`,
+transferred again. If the command is interrupted, no backup is recorded.
+
+The backup service never deletes such a backup. "liana backup prune" does.`,
 		Example: `  liana backup create /backup/liana
   liana backup create /backup/liana --mib-per-second 20 -o json
   liana backup create s3://backups/liana
@@ -75,7 +77,7 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 	return withLocation(cmd)
 }
 
-// finishManualBackup reports a committed backup to the cluster, and tells the user if it will expire.
+// finishManualBackup reports a committed backup to the cluster, and saves the latest API keys.
 func finishManualBackup(ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest) error {
 	resp, err := env.Backup().RecordBackup(ctx, &toolsv1.RecordBackupRequest{})
 	if err != nil {
@@ -86,15 +88,6 @@ func finishManualBackup(ctx context.Context, env *cli.Env, repo *backup.Reposito
 		if err := archiver.SaveKeys(ctx, repo, m.ClusterID, m.Epoch, resp.GetKeys()); err != nil {
 			return fmt.Errorf("changes of API keys during the backup were not saved: %w", err)
 		}
-	}
-
-	chains, err := repo.Chains(ctx)
-	if err != nil {
-		return fmt.Errorf("the location cannot be listed: %w", err)
-	}
-	if len(chains) > 0 {
-		env.Logf("this backup expires: a backup service uses the location, and deletes what its --retain " +
-			"no longer needs; to keep a backup, create it in another location")
 	}
 	return nil
 }

@@ -31,6 +31,9 @@ exists, so it never replaces data. The new cluster may have other numbers of nod
 If you name a BACKUP, it is restored as it was taken, unless you add --to-time with a time or with
 "latest". The name is required if LOCATION has backups of clusters that did not succeed each other.
 
+If the archive shows that vertices were deleted after the chosen moment, the command lists them and
+stops. Add --keep-erased to delete them again before the upload, or --restore-erased to get them back.
+
 The backup is verified, as by "liana backup verify", and then uploaded. If a file is lost or corrupt,
 the same moment is restored from an older backup or from another copy of the changes, if LOCATION
 has one. The cluster serves nothing until it has all data. If the command fails, run it again.
@@ -43,8 +46,9 @@ the old cluster had keys, the command needs an admin key.`
 const latestTime = "latest"
 
 type restoreFlags struct {
-	tempDir, toTime string
-	skipSpaceCheck  bool
+	tempDir, toTime           string
+	skipSpaceCheck            bool
+	keepErased, restoreErased bool
 }
 
 // NewRestoreCommand returns the command "liana restore".
@@ -67,6 +71,11 @@ func NewRestoreCommand(env *cli.Env) *cobra.Command {
 		"restore the state as of this `TIME`, such as 2026-12-17T09:30:00Z, -15m or latest")
 	cmd.Flags().BoolVar(&f.skipSpaceCheck, "skip-space-check", false,
 		"do not check that the nodes have the disk space for the uncompressed backup")
+	cmd.Flags().BoolVar(&f.keepErased, "keep-erased", false,
+		"delete again the vertices that were deleted after the restored moment")
+	cmd.Flags().BoolVar(&f.restoreErased, "restore-erased", false,
+		"bring back vertices that have been deleted, with their edges")
+	cmd.MarkFlagsMutuallyExclusive("keep-erased", "restore-erased")
 	return withLocation(cmd)
 }
 
@@ -80,6 +89,11 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	defer repo.Close()
 
 	point, err := f.choosePoint(cmd, env, repo, args)
+	if err != nil {
+		return err
+	}
+
+	deletions, err := f.deletionsToRepeat(ctx, env, repo, point)
 	if err != nil {
 		return err
 	}
@@ -99,6 +113,15 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	if err != nil {
 		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", point.Name, err))
 	}
+
+	if err = a.RepairFaults(ctx, env); err == nil {
+		err = a.repeatDeletions(ctx, env, point.time, deletions)
+	}
+	if err != nil {
+		err = fmt.Errorf("backup %s cannot be restored: %w", a.manifest.Name, err)
+		return errors.Join(unfinishedRestore(err), a.Close())
+	}
+
 	if err := errors.Join(f.upload(ctx, env, a, req), a.Close()); err != nil {
 		return err
 	}
@@ -170,10 +193,6 @@ const (
 func (f *restoreFlags) upload(
 	ctx context.Context, env *cli.Env, a *UnpackedBackup, req *toolsv1.BeginRestoreRequest,
 ) error {
-	if err := a.RepairFaults(ctx, env); err != nil {
-		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", a.manifest.Name, err))
-	}
-
 	env.Logf("uploading the data to the cluster")
 	started, err := f.begin(ctx, env, a, req)
 	if err != nil {

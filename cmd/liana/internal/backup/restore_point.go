@@ -57,6 +57,8 @@ func (f *restoreFlags) choosePoint(
 		return p, fmt.Errorf("nothing was changed: %w; choose an earlier moment with --to-time, "+
 			"or add %s after the location to restore only that backup", err, m.Name)
 	}
+
+	p.isLatest = !named
 	return p, nil
 }
 
@@ -121,6 +123,8 @@ type RestorePoint struct {
 	*backup.Manifest
 	chain backup.Chain
 	time  int64 // Unix microseconds
+	// isLatest is true if this is the last moment that the location can restore.
+	isLatest bool
 	// rollForward, if not nil, replays the changes instead of chain.
 	rollForward func(*restore.Archive) error
 }
@@ -218,23 +222,37 @@ func checkSingleHistory(ctx context.Context, repo *backup.Repository, location s
 		return err
 	}
 
+	hasBackup := map[string]bool{}
+	for _, m := range backups {
+		hasBackup[m.ClusterID] = true
+	}
+	hasPrunedOrigin := func(m *backup.Manifest) bool {
+		hasService := len(chains[m.ClusterID]) > 0
+		return hasService && m.RestoredFrom != "" && !hasBackup[m.RestoredFrom]
+	}
+
 	var candidates []string
 	var latest int64
 	for _, m := range backups {
 		end := max(m.Time(), lastChange(chains[m.ClusterID]))
 		latest = max(latest, end)
-		delete(chains, m.ClusterID)
 
-		succeeds := func(next *backup.Manifest) bool { return next.Succeeds(m.ClusterID, end) }
+		// The service spares an operator's backup when it prunes the predecessors of its cluster. The location then
+		// lacks the clusters that link the two.
+		isSpared := !m.IsFromService() && len(chains[m.ClusterID]) == 0
+		succeeds := func(next *backup.Manifest) bool {
+			succeedsIndirectly := isSpared && next.RestoredAt > end && hasPrunedOrigin(next)
+			return next.Succeeds(m.ClusterID, end) || succeedsIndirectly
+		}
 		if !slices.ContainsFunc(backups, succeeds) {
 			rows, _, _ := m.Size()
 			candidates = append(candidates, fmt.Sprintf("%s (cluster %s, %d rows)", m.Name, m.ClusterID, rows))
 		}
 	}
 
-	// The remaining chains are those of clusters that were lost before their first backup.
+	// A cluster that was lost before its first backup has only chains.
 	for _, id := range slices.Sorted(maps.Keys(chains)) {
-		if end := lastChange(chains[id]); end > latest {
+		if end := lastChange(chains[id]); !hasBackup[id] && end > latest {
 			candidates = append(candidates,
 				fmt.Sprintf("none of cluster %s, so its changes until %s cannot be restored", id, cli.FormatTime(end)))
 		}

@@ -304,7 +304,8 @@ func (m historyModel) compare(n clitest.Endpoint, conn *grpc.ClientConn) {
 func (m historyModel) verify(t *testing.T, location string, firstEdgeTime int64) {
 	t.Helper()
 	n := clitest.StartEmptyNode(t, func(c *node.Config) { c.Shards = 3 })
-	n.Want("restore "+location+" --to-time "+cli.FormatTime(m.time), "time +"+cli.FormatTime(m.time))
+	at := cli.FormatTime(m.time)
+	n.Want("restore "+location+" --restore-erased --to-time "+at, "time +"+at)
 	conn := clitest.DialNode(t, n.Addr)
 	if schema := n.Want("schema get", ""); strings.Contains(schema, "board") != m.changed {
 		n.T.Fatalf("got the wrong schema:\n%s", schema)

@@ -36,8 +36,9 @@ func newBackupRunCommand(env *cli.Env) *cobra.Command {
 
 The service archives all changes to LOCATION. It creates and verifies a backup on a schedule, after
 many changes, and whenever the archive has a gap or a file is lost. It deletes the backups and changes
-that --retain no longer needs. It continues where it stopped, and retries if the cluster or LOCATION
-is unavailable. List several nodes in --addr. The API key needs the backup role.
+that --retain no longer needs, except for the backups of "liana backup create". It continues where it
+stopped, and retries if the cluster or LOCATION is unavailable. List several nodes in --addr. The API
+key needs the backup role.
 
 The service refuses a LOCATION that has only backups of unrelated clusters.
 

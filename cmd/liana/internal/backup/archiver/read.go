@@ -7,6 +7,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/restore"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
@@ -62,6 +63,22 @@ func RestoreShard(s *backup.Shard) restore.Shard {
 		Position: graph.Position(s.Position),
 		Time:     s.Time,
 	}
+}
+
+// OpenLookup returns a reader for single vertices of a backup.
+func OpenLookup(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (*restore.Lookup, error) {
+	var shards []restore.Shard
+	byID := map[uint32]*backup.Shard{}
+	for i, s := range m.Shards {
+		byID[s.ID] = &m.Shards[i]
+		shards = append(shards, RestoreShard(&s))
+	}
+
+	scanner := repo.NewScanner()
+	scan := func(ctx context.Context, shard uint32, span kv.Span, fn func(key, value []byte) error) error {
+		return scanner.Scan(ctx, byID[shard], span, fn)
+	}
+	return restore.NewLookup(ctx, shards, scan)
 }
 
 // LastArchived returns the time up to which the archive has changes of the cluster and epoch of m, or 0. It ignores

@@ -80,6 +80,8 @@ type Service struct {
 	succeeded map[string]time.Time // when each task last succeeded, by name
 	// loss describes damage that left a backup to restore from, until a new backup is complete.
 	loss string
+	// prunedBefore is the name of the backup before which the last prune has left only the backups of operators.
+	prunedBefore string
 	// restorable says by name whether a backup can be restored. It overrides Manifest.Verified.
 	restorable map[string]bool
 	failures   map[string]failure // by task name

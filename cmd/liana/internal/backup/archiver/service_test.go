@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/epoch"
@@ -157,6 +158,7 @@ func (w *world) copy(ctx context.Context, repo *backup.Repository, full bool) (*
 		Name:         backup.NameAt(time.Now()),
 		ClusterID:    w.cluster,
 		Epoch:        w.epoch,
+		FeatureLevel: graph.CurrentFeatureLevel,
 		RestoredFrom: w.origin.RestoredFrom,
 		RestoredAt:   w.origin.RestoredAt,
 		Shards:       []backup.Shard{shard},

@@ -41,7 +41,8 @@ func (s *Service) predecessorsAreDue() bool {
 		time.Since(s.succeeded[predecessorTask]) >= predecessorInterval
 }
 
-// prunePredecessors returns a task that removes the backups and changes of the clusters that a cluster succeeds.
+// prunePredecessors returns a task that removes the changes of the clusters that a cluster succeeds, and the service's
+// backups of them.
 func (s *Service) prunePredecessors(cluster string) task {
 	return task{predecessorTask, func(ctx context.Context, _ *findings) error {
 		succession, err := s.cfg.Repo.Succession(ctx)
@@ -53,6 +54,14 @@ func (s *Service) prunePredecessors(cluster string) task {
 			return nil
 		}
 
+		isDue, err := hasServiceFiles(ctx, s.cfg.Repo, predecessors)
+		if err != nil {
+			return err
+		}
+		if !isDue {
+			return nil
+		}
+
 		return s.cfg.withLock(func(repo *backup.Repository) error {
 			pruned, err := repo.PruneCluster(ctx, cluster, math.MaxInt, predecessors...)
 			for _, name := range pruned.Backups {
@@ -61,4 +70,20 @@ func (s *Service) prunePredecessors(cluster string) task {
 			return err
 		})
 	}}
+}
+
+// hasServiceFiles reports whether one of the clusters has changes in the archive, or a backup from the service.
+func hasServiceFiles(ctx context.Context, repo *backup.Repository, clusters []string) (bool, error) {
+	for _, id := range clusters {
+		backups, err := LoadBackups(ctx, repo, id, nil)
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(backups, (*backup.Manifest).IsFromService) {
+			return true, nil
+		}
+	}
+
+	chains, err := repo.Chains(ctx)
+	return slices.ContainsFunc(clusters, func(id string) bool { return len(chains[id]) > 0 }), err
 }

@@ -133,7 +133,8 @@ func (s *Service) findLoss(ctx context.Context, v survey) (string, error) {
 		return "", err
 	}
 	for _, m := range previous.backups {
-		if m.Name <= lost && slices.Contains(names, m.Name) {
+		isSpared := !m.IsFromService() && m.Time() <= s.retentionStart()
+		if m.Name <= lost && slices.Contains(names, m.Name) && !isSpared {
 			return fmt.Sprintf("the manifest of backup %s or a change after it is lost", lost), nil
 		}
 	}

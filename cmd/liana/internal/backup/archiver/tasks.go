@@ -36,8 +36,9 @@ type task struct {
 
 // findings holds what a task has learned about backups.
 type findings struct {
-	restorable map[string]bool // see Service.restorable
-	loss       string          // see Service.loss
+	restorable   map[string]bool // see Service.restorable
+	loss         string          // see Service.loss
+	prunedBefore string          // see Service.prunedBefore
 }
 
 type result struct {
@@ -65,6 +66,7 @@ func (s *Service) finish(r result) {
 	s.surveyed = time.Time{}
 	maps.Copy(s.restorable, r.restorable)
 	s.loss = cmp.Or(r.loss, s.loss)
+	s.prunedBefore = cmp.Or(r.prunedBefore, s.prunedBefore)
 	if r.err != nil {
 		delay := min(maxRetryDelay, max(2*s.failures[r.name].delay, s.cfg.ArchiveInterval, r.elapsed))
 		s.failures[r.name] = failure{err: r.err, at: time.Now(), delay: delay}
@@ -112,7 +114,7 @@ func (s *Service) dueTasks() []task {
 	if v.start < v.base.Time() && time.Since(s.succeeded[historyTask]) >= historyScrubInterval {
 		due = append(due, s.scrubHistory(v))
 	}
-	if oldest := s.oldestRetained(); oldest != v.backups[0] {
+	if oldest := s.oldestRetained(); oldest != v.backups[0] && oldest.Name != s.prunedBefore {
 		due = append(due, s.prune(oldest))
 	}
 	if s.predecessorsAreDue() {
@@ -284,8 +286,8 @@ func (c *Config) reject(ctx context.Context, backups []*backup.Manifest, restora
 	}
 }
 
-// prune returns a task that removes the backups of the cluster that precede oldest. It keeps them if oldest is
-// damaged, because they are then the only way to restore the times after it.
+// prune returns a task that removes the service's backups and the changes that precede oldest. It keeps them if oldest
+// is damaged, because they are then the only way to restore the times after it.
 func (s *Service) prune(oldest *backup.Manifest) task {
 	verified := s.isVerified(oldest)
 	return task{pruneTask, func(ctx context.Context, found *findings) error {
@@ -307,6 +309,9 @@ func (s *Service) prune(oldest *backup.Manifest) task {
 			pruned, err := repo.PruneCluster(ctx, oldest.ClusterID, len(retained))
 			for _, name := range pruned.Backups {
 				s.cfg.Logf("pruned backup %s", name)
+			}
+			if err == nil {
+				found.prunedBefore = oldest.Name
 			}
 			return err
 		})

@@ -14,7 +14,6 @@ import (
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/graph/watch"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/timeline"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
@@ -61,18 +60,7 @@ func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) 
 		return nil, err
 	}
 
-	var shards []restore.Shard
-	byID := map[uint32]*backup.Shard{}
-	for i, s := range m.Shards {
-		byID[s.ID] = &m.Shards[i]
-		shards = append(shards, archiver.RestoreShard(&s))
-	}
-
-	scanner := repo.NewScanner()
-	scan := func(ctx context.Context, shard uint32, span kv.Span, fn func(key, value []byte) error) error {
-		return scanner.Scan(ctx, byID[shard], span, fn)
-	}
-	rows, err := restore.NewLookup(ctx, shards, scan)
+	rows, err := archiver.OpenLookup(ctx, repo, m)
 	if err != nil {
 		return nil, &backupError{m.Name, err}
 	}

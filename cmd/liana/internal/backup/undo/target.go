@@ -8,7 +8,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/dictionary"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -39,7 +38,6 @@ type Target struct {
 
 	vertices map[graph.Vertex]*lianav1.Vertex
 	edgeType *graph.EdgeTypeDef
-	hasher   *dictionary.Dictionary // only computes the hashes of string IDs
 }
 
 func (t *Target) String() string {
@@ -82,7 +80,6 @@ func (t *Target) resolve(live *graph.Schema) error {
 		}
 	}
 
-	t.hasher = dictionary.New(dictionary.Config{}, nil, nil)
 	t.vertices = map[graph.Vertex]*lianav1.Vertex{}
 	for _, named := range t.Vertices {
 		vertexType, ok := live.VertexType(named.Type)
@@ -101,21 +98,9 @@ func (t *Target) resolve(live *graph.Schema) error {
 	return nil
 }
 
-// internalVertex returns false if the schema cannot have the vertex. It gives a string ID its first candidate, which
-// is right unless two 64-bit hashes collide.
-func (t *Target) internalVertex(schema *graph.Schema, named *lianav1.Vertex) (v graph.Vertex, ok bool) {
-	if v.Type, ok = schema.VertexType(named.Type); !ok {
-		return v, false
-	}
-
-	var err error
-	if schema.StringIDs(v.Type) {
-		id := t.hasher.StringID(v.Type, named.Id)
-		v, _, err = id.Probe(func(graph.Vertex) (string, error) { return "", nil })
-	} else {
-		v.ID, err = cli.ParseDecimal(named.Id)
-	}
-	return v, err == nil
+// internalVertex returns false if the schema cannot have the vertex.
+func (t *Target) internalVertex(schema *graph.Schema, named *lianav1.Vertex) (graph.Vertex, bool) {
+	return cli.InternalVertex(schema, named.Type, named.Id)
 }
 
 // matchesKind reports whether j is a job of the target's kind.
