@@ -116,6 +116,7 @@ func (f *FakeServer) Serve(t *testing.T) string {
 	lianav1.RegisterCountersServer(server, f)
 	lianav1.RegisterAdminServer(server, f)
 	toolsv1.RegisterActivityServer(server, f)
+	toolsv1.RegisterBackupServer(server, emptyChangeLogs{})
 	if f.Changes == nil {
 		f.Changes = idleChangesServer{fake: f}
 	}

@@ -17,6 +17,7 @@ type Target struct {
 	Counters lianav1.CountersClient
 	Admin    lianav1.AdminClient
 	Uploads  toolsv1.UploadsClient
+	Backup   toolsv1.BackupClient
 	Changes  lianav1.ChangesClient
 	Sink     lianav1.SinkClient
 	History  *cli.History
@@ -37,6 +38,7 @@ func NewTarget(env *cli.Env) Target {
 		Admin:        env.Admin(),
 		Addr:         env.Conn.Addr,
 		Uploads:      env.Uploads(),
+		Backup:       env.Backup(),
 		Changes:      env.Changes(),
 		Sink:         env.Sink(),
 		History:      env.History(),

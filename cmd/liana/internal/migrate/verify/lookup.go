@@ -48,7 +48,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id])})
 		}
 	}
-	return out, nil
+	return out, v.keepErased(ctx, out)
 }
 
 // hasFixedTable reports whether all rows of an edge are always in the same table. The rows of a symmetric edge

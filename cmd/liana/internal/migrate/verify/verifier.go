@@ -35,8 +35,9 @@ type verifier struct {
 	// shardedBy is Info.ShardedBy.
 	shardedBy string
 	// batch describes the edges that are being rechecked or repaired. See beginBatch.
-	batch map[edgeID]*edgeState
-	saved savedEdges
+	batch  map[edgeID]*edgeState
+	saved  savedEdges
+	erased erasedVertices
 }
 
 // edgeState is what a verifier knows about the rows of one edge in its batch.

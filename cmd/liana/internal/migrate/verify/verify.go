@@ -22,12 +22,17 @@ type Options struct {
 	Tolerance   time.Duration
 	Duplicates  string // "first", "last", or empty as in an import
 	MaxListed   int
+	// RestoreErased lets a repair add the edges of vertices that have been deleted.
+	RestoreErased bool
 }
 
 // Validate returns a usage error for invalid options.
 func (o *Options) Validate() error {
 	if !o.Repair && (o.DryRun || o.TrustSource || o.SaveDir != "") {
 		return cli.Usagef("--dry-run, --trust-source and --save-dir require --repair")
+	}
+	if o.RestoreErased && !o.Repair {
+		return cli.Usagef("--restore-erased requires --repair")
 	}
 	if o.Samples < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
 		return cli.Usagef("--samples must be at least 1, and --tolerance and --show must not be negative")
