@@ -8,11 +8,16 @@ import (
 )
 
 func stringIDToProto(id graph.StringID) *peerv1.StringID {
-	return &peerv1.StringID{VertexType: uint32(id.Type), Text: id.Text, Hash: id.Hash}
+	return &peerv1.StringID{VertexType: uint32(id.Type), Text: id.Text, Hash: id.Hash, ForWrite: id.ForWrite}
 }
 
 func stringIDFromProto(id *peerv1.StringID) graph.StringID {
-	return graph.StringID{Type: graph.VertexType(id.GetVertexType()), Text: id.GetText(), Hash: id.GetHash()}
+	return graph.StringID{
+		Type:     graph.VertexType(id.GetVertexType()),
+		Text:     id.GetText(),
+		Hash:     id.GetHash(),
+		ForWrite: id.GetForWrite(),
+	}
 }
 
 func serveLookupIDs(

@@ -1127,10 +1127,12 @@ func (x *ShardDescriptor) GetVersion() uint32 {
 }
 
 type StringID struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
-	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	Hash          uint64                 `protobuf:"fixed64,3,opt,name=hash,proto3" json:"hash,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	VertexType uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	Text       string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Hash       uint64                 `protobuf:"fixed64,3,opt,name=hash,proto3" json:"hash,omitempty"`
+	// See graph.StringID.ForWrite. Nodes that ignore this field run below the feature level that retires IDs.
+	ForWrite      bool `protobuf:"varint,4,opt,name=for_write,json=forWrite,proto3" json:"for_write,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1184,6 +1186,13 @@ func (x *StringID) GetHash() uint64 {
 		return x.Hash
 	}
 	return 0
+}
+
+func (x *StringID) GetForWrite() bool {
+	if x != nil {
+		return x.ForWrite
+	}
+	return false
 }
 
 type InternalID struct {
@@ -5137,12 +5146,13 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\rR\aversion\"S\n" +
+	"\aversion\x18\x04 \x01(\rR\aversion\"p\n" +
 	"\bStringID\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x12\n" +
-	"\x04hash\x18\x03 \x01(\x06R\x04hash\"=\n" +
+	"\x04hash\x18\x03 \x01(\x06R\x04hash\x12\x1b\n" +
+	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"=\n" +
 	"\n" +
 	"InternalID\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
