@@ -97,11 +97,23 @@ func TestImportIgnoresMismatchedCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	clitest.Run(base...).Expect(t, clitest.ExitFailed, "the file has changed")
-	if err := os.WriteFile(progress, []byte("{"), 0o600); err != nil {
+	f.ClearBatchHook()
+
+	// The import must not replace a file that belongs to something else.
+	for _, foreign := range []string{"{", `{"name": "my settings"}`} {
+		if err := os.WriteFile(progress, []byte(foreign), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		clitest.Run(base...).Expect(t, clitest.ExitFailed, "choose another --progress-file")
+		if got, err := os.ReadFile(progress); err != nil || string(got) != foreign {
+			t.Errorf("the file has %q and the error %v, want %q", got, err, foreign)
+		}
+	}
+
+	if err := os.Remove(progress); err != nil {
 		t.Fatal(err)
 	}
-	f.ClearBatchHook()
-	clitest.Run(base...).Expect(t, 0, "invalid JSON", "starting from the beginning")
+	clitest.Run(base...).Expect(t, 0)
 	if f.Size() != 300 {
 		t.Errorf("unexpected edge count %d", f.Size())
 	}

@@ -58,7 +58,7 @@ func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 	return ""
 }
 
-// loadCheckpoint reads a progress file. It returns nil if the file does not exist.
+// loadCheckpoint reads a progress file. It returns nil if the file does not exist or is empty.
 func loadCheckpoint(name string) (*checkpoint, error) {
 	text, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,9 +67,16 @@ func loadCheckpoint(name string) (*checkpoint, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(text) == 0 {
+		return nil, nil
+	}
+
 	c := new(checkpoint)
 	if err := json.Unmarshal(text, c); err != nil {
 		return nil, fmt.Errorf("invalid JSON: %w", err)
+	}
+	if c.Source == "" && c.Mapping == "" {
+		return nil, errors.New("no import has written it")
 	}
 	return c, nil
 }

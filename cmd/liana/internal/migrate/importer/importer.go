@@ -52,16 +52,15 @@ func (r *importer) resume(ctx context.Context) error {
 	}
 
 	earlier, err := loadCheckpoint(r.progress.name)
-	if earlier == nil && err == nil {
+	if err != nil { // The import would overwrite the file, and delete it at its end.
+		return fmt.Errorf("cannot use %s as the progress file: %w; delete it, or choose another --progress-file",
+			r.progress.name, err)
+	}
+	if earlier == nil {
 		return nil
 	}
 
-	reason := ""
-	if err != nil {
-		reason = err.Error()
-	} else {
-		reason = earlier.mismatch(&r.checkpoint, r.source.Noun)
-	}
+	reason := earlier.mismatch(&r.checkpoint, r.source.Noun)
 	if reason == "" {
 		err := r.target.History.Verify(ctx, earlier.History)
 		if errors.Is(err, cli.ErrHistoryChanged) {
