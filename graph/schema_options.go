@@ -49,8 +49,8 @@ func (s *Schema) Warnings() (warnings []string) {
 			}
 			warned[t] = true
 			warnings = append(warnings, fmt.Sprintf("edges of type %s have a ttl, but the string IDs of "+
-				"vertex type %s are kept forever; for short-lived vertices such as visitors, use hashed integer IDs "+
-				"(see docs/recipes.md#unique-viewers)", def.Name, s.VertexTypeName(t)))
+				"vertex type %s each leave a hash forever; for short-lived vertices such as visitors, use hashed "+
+				"integer IDs (see docs/recipes.md#unique-viewers)", def.Name, s.VertexTypeName(t)))
 		}
 	}
 	return warnings

@@ -188,7 +188,7 @@ type StorageConfig struct {
 	// sink lacks. Free disk space limits it too. 0 keeps no such changes.
 	ChangeLogUnreadBytes uint64 `yaml:"change_log_unread_bytes"`
 	// ChangeLogAge is the maximum age of a change, at least `1m`. It limits how long watchers can read deleted
-	// data. 0 means no limit.
+	// data, and string IDs without data are erased soon after it. 0 means no limit.
 	ChangeLogAge time.Duration `yaml:"change_log_age"`
 	// JobEdgesPerSecond limits the rate at which a node deletes, hides and unhides the edges of a vertex. The jobs
 	// of many vertices share their steps, and together can be 32 times as fast. Higher values delay other writes.
