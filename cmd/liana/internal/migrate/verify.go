@@ -27,6 +27,8 @@ func AddVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {
 	flags.BoolVar(&f.TrustSource, "trust-source", false,
 		"with --repair, allow a repair that deletes or overwrites over 1% of a type, "+
 			"or whose sample has no edge in Liana")
+	flags.BoolVar(&f.RestoreErased, "restore-erased", false,
+		"bring back vertices that have been deleted, with their edges")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
 
@@ -53,6 +55,10 @@ is reported only if it persists.
 --repair adds, updates and deletes edges in Liana to match the source. It is safe beside an
 application that writes each edge to the source and then to Liana. Do not use it if edges of the
 same type also come from elsewhere. To continue an interrupted repair, run the same command again.
+
+A row whose vertex has been deleted is reported instead of repaired, unless it is newer than the
+deletion or you add --restore-erased. The repair finds deletions in the change log, for which it
+needs the admin role.
 
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir,
 and prints the command that imports them again. --repair --dry-run changes nothing.

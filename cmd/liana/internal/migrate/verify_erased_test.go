@@ -30,4 +30,7 @@ func TestRepairKeepsDeletedVerticesErased(t *testing.T) {
 		"user:ann was deleted", "note:2 was deleted", "4 differences, 2 repaired, 2 left")
 	n.Want("edge has user:ann like note:1 --linearizable", "no")
 	n.Want("edge has user:bob like note:2 --linearizable", "no")
+
+	run("verify", keys, repair+" --restore-erased").Prints(t, 0, "2 repaired, 0 left")
+	n.Want("edge has user:ann like note:1 --linearizable", "yes")
 }
