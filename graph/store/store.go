@@ -227,8 +227,8 @@ func (s *Store) start(cfg *Config) error {
 
 	s.jobs = newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
 	for _, run := range []func(context.Context){
-		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, s.jobs.run, s.Snapshots.Run, s.Uploader.run,
-		s.rankings.Run,
+		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, s.jobs.run, s.Snapshots.Run,
+		s.Uploader.run, s.rankings.Run,
 	} {
 		s.wg.Go(func() { run(s.ctx) })
 	}
