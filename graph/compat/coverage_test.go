@@ -26,7 +26,7 @@ import (
 
 // onlyInGoldenFile lists the kinds that need several nodes, damaged or large data, an upgrade or a finished split,
 // which applies the earlier commands. No fixture has them, so each names the line of
-// graph/internal/state/testdata/formats.txt that fixes its encoding.
+// a golden file in graph/internal/state/testdata that fixes its encoding.
 var onlyInGoldenFile = map[string]string{
 	"CmdCheckpoint":    "cmd checkpoint",
 	"CmdSetOwners":     "cmd set owners",
@@ -40,6 +40,7 @@ var onlyInGoldenFile = map[string]string{
 	"CmdAdjust":        "cmd adjust",
 	"CmdClearList":     "cmd clear list",
 	"CmdRaiseLevel":    "cmd raise level",
+	"CmdSweepIDs":      "cmd sweep IDs",
 	"LocalLevel":       "feature level",
 	"LocalRecoveries":  "recoveries",
 	"RecSync":          "row of repairs",
@@ -74,8 +75,12 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 	for _, dir := range fixtures(t) {
 		seen.addDirectory(t, unzip(t, filepath.Join(dir, "data.zip")))
 	}
-	golden, err := os.ReadFile("../internal/state/testdata/formats.txt")
-	must(t, err)
+	var golden []byte
+	for _, name := range []string{"formats.txt", "string_ids.txt"} {
+		lines, err := os.ReadFile("../internal/state/testdata/" + name)
+		must(t, err)
+		golden = append(golden, lines...)
+	}
 	declared := declaredKinds(t)
 	declared[kind{"prefix", 0xfff1}], declared[kind{"prefix", 0xfff2}] = "catalog rows", "ranking checkpoints"
 	declared[storedLogHold] = "a stored LogHold at a mark of its log"

@@ -108,7 +108,8 @@ func (f fixture) testBackup(t *testing.T) {
 	if err != nil || len(manifests) != 1 {
 		t.Fatalf("got the manifests %v, %v; want one", manifests, err)
 	}
-	s := startRestored(t, t.TempDir(), clockFrom(time.Hour), []string{location, filepath.Base(manifests[0])})
+	args := []string{location, filepath.Base(manifests[0]), "--restore-erased"}
+	s := startRestored(t, t.TempDir(), clockFrom(time.Hour), args)
 	s.checkRestored(readContents(t, f.dir, 1), 1)
 	f.checkKeys(s)
 }
