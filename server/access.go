@@ -35,6 +35,7 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 		err = conn.admitCall(method)
 	}
 	if err == nil {
+		ctx = context.WithValue(ctx, inboxKey{}, conn.inbox.open(conn.newest))
 		return context.WithValue(ctx, callerKey{}, caller), nil
 	}
 
@@ -45,7 +46,7 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 		if conn.admitCall(method) != nil {
 			_ = conn.limited.Close()
 		}
-		return ctx, nil
+		return context.WithValue(ctx, inboxKey{}, conn.inbox.open(conn.newest)), nil
 	}
 
 	err = c.finishCall(ctx, method, start, err)

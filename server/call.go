@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -24,13 +25,15 @@ type unaryCall struct {
 	policy      methodPolicy
 	req         any
 	size        int64 // of req, in bytes
+	weight      int64 // of req, or 0 if it is unknown; see footprint.Scale
 	handle      grpc.UnaryHandler
 	start       time.Time
 	trace       *calltrace.Trace
 	endSpan     func(error) // nil unless the call has a span that nothing else ends
 
-	caller       *auth.Caller   // nil for a health check
-	calls, bytes capacity.Share // zero unless the call holds them
+	caller *auth.Caller   // nil for a health check
+	calls  capacity.Share // zero unless the call holds it
+	bytes  reservation
 
 	attempts int
 	schema   *graph.Schema // at the start of the latest attempt
@@ -78,12 +81,10 @@ func (u *unaryCall) admit() (err error) {
 	}
 	u.calls = calls
 
-	if u.size > smallRequestBytes {
-		bytes := c.shared.requestBytes.Share(u.caller, class)
-		if err := bytes.Acquire(u.size); err != nil {
+	if weight := cmp.Or(u.weight, u.size); weight > smallRequestBytes {
+		if err := u.bytes.growTo(c.shared.requestBytes.Share(u.caller, class), weight); err != nil {
 			return err
 		}
-		u.bytes = bytes
 	}
 
 	if class == capacity.Write && u.ctx.Value(callerKey{}) == nil { // JSON calls do not pass checkHeaders.
@@ -146,9 +147,7 @@ func (u *unaryCall) mustRepeat(err error) bool {
 // end releases what the call holds, records it and returns its status. panicked is the result of recover.
 func (u *unaryCall) end(resp any, err error, panicked any) error {
 	c := u.interceptor
-	if u.bytes != (capacity.Share{}) {
-		u.bytes.Release(u.size)
-	}
+	u.bytes.release()
 	if u.calls != (capacity.Share{}) {
 		u.calls.Release(1)
 	}

@@ -166,9 +166,10 @@ type Limits struct {
 	// `OVERLOADED`. The same limit applies to the reads that the node serves for other nodes, which are not divided
 	// among API keys. In metrics, these limits are called `calls` and `forwarded_reads`.
 	MaxCalls int `yaml:"max_calls"`
-	// MaxCallBytes limits the total encoded size of the requests in flight that are larger than 1 KiB. Decoded
-	// requests use about three times as much memory. The same limit applies to buffered JSON bodies. In metrics,
-	// these limits are called `request_bytes` and `http_body_bytes`.
+	// MaxCallBytes limits the total size of the requests in flight that are larger than 1 KiB. A request counts with
+	// its encoded size, or with a third of its decoded size if that is more. The default is at most a sixteenth of
+	// `memory`. The same limit applies to JSON bodies, and to all other bytes that gRPC connections buffer. In
+	// metrics, these limits are called `request_bytes`, `http_body_bytes` and `grpc_buffer_bytes`.
 	MaxCallBytes int `yaml:"max_call_bytes"`
 	// MaxStreams limits the open watches, traversals and streams of operators. A stalled stream can hold 4 MB until
 	// it times out. In metrics, this limit is called `streams`.

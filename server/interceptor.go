@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/footprint"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -44,6 +45,7 @@ type interceptor struct {
 	newAuthenticator func() (*auth.Authenticator, error)
 
 	shared sharedLimits
+	scale  footprint.Scale
 
 	// stopping is canceled when shutdown starts. The cancellation ends open streams, but unary
 	// calls keep running.
@@ -83,6 +85,7 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 		methods:       methods,
 		audit:         audit,
 		shared:        newSharedLimits(cfg.Limits),
+		scale:         cfg.Limits.scale(),
 
 		newAuthenticator: cfg.newAuthenticator,
 	}, nil
@@ -111,6 +114,10 @@ func (c *interceptor) unary(
 	defer cancel()
 
 	var call unaryCall
+	if stream := inboxStreamFrom(ctx); stream != nil { // A JSON call has none.
+		call.weight = stream.request.weight
+		call.bytes, stream.request.reserved = stream.request.reserved, reservation{}
+	}
 	call.begin(ctx, c, info.FullMethod, req, handle)
 	return call.serve()
 }

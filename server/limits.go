@@ -10,9 +10,10 @@ import (
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
+	"github.com/lianadb/liana/server/internal/footprint"
 )
 
-// smallRequestBytes is the size up to which a request is exempt from Limits.MaxCallBytes, so
+// smallRequestBytes is the weight up to which a request is exempt from Limits.MaxCallBytes, so
 // that queued batches cannot lock out point reads. Limits.MaxCalls still limits the number of
 // small requests, and therefore their memory.
 const smallRequestBytes = 1 << 10
@@ -21,9 +22,10 @@ const smallRequestBytes = 1 << 10
 type sharedLimits struct {
 	grpcConns, httpConns *capacity.Limit
 	calls                *capacity.Limit
-	// requestBytes limits the encoded size of the requests in flight. gRPC has already decoded them, so the
-	// limit only bounds the memory of requests that are waiting for disks or other nodes.
+	// requestBytes limits the weight of the requests in flight. See footprint.Scale and receiver.
 	requestBytes *capacity.Limit
+	// inboxBytes limits what gRPC buffers besides those requests. See inbox.
+	inboxBytes *capacity.Limit
 	// bodyBytes is separate because the JSON adapter buffers a whole body before requestBytes applies.
 	bodyBytes *capacity.Limit
 	streams   *capacity.Limit
@@ -44,6 +46,7 @@ func newSharedLimits(l Limits) sharedLimits {
 		httpConns:      capacity.NewLimit("http_connections", maxConnections, l.MaxConnections),
 		calls:          capacity.NewLimit("calls", maxCalls, l.MaxCalls),
 		requestBytes:   capacity.NewLimit("request_bytes", maxCallBytes, l.MaxCallBytes),
+		inboxBytes:     capacity.NewLimit("grpc_buffer_bytes", maxCallBytes, l.MaxCallBytes),
 		bodyBytes:      capacity.NewLimit("http_body_bytes", maxCallBytes, l.MaxCallBytes),
 		streams:        capacity.NewLimit("streams", "limits.max_streams", l.MaxStreams),
 		publicStreams:  capacity.NewLimit("health_streams", maxConnections, l.MaxConnections),
@@ -52,11 +55,15 @@ func newSharedLimits(l Limits) sharedLimits {
 	}
 }
 
+func (l Limits) scale() footprint.Scale {
+	return footprint.Scale{MaxMessageBytes: l.MaxMessageBytes, MaxCallBytes: l.MaxCallBytes}
+}
+
 // allLimits returns the shared limits of all ports.
 func (s *Server) allLimits() []*capacity.Limit {
 	l := &s.interceptor.shared
 	return append(s.resp.Limits(), l.grpcConns, l.httpConns, l.calls, l.requestBytes, l.bodyBytes, l.streams,
-		l.publicStreams, l.muxStreams, l.forwardedReads)
+		l.publicStreams, l.muxStreams, l.forwardedReads, l.inboxBytes)
 }
 
 // ForwardedReads returns the limit on concurrent reads for other nodes. Such a read has no API key, because

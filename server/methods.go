@@ -21,6 +21,7 @@ type methodPolicy struct {
 	role    auth.Role
 	class   pb.MethodPolicy_RequestClass
 	audited bool
+	request protoreflect.MessageDescriptor // nil for an unknown method
 }
 
 // loadMethodTable reads the policies of all public methods. It fails if one is incomplete.
@@ -47,7 +48,7 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 					continue
 				}
 				table[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = methodPolicy{
-					role, policy.GetRequestClass(), policy.GetAudited(),
+					role, policy.GetRequestClass(), policy.GetAudited(), method.Input(),
 				}
 			}
 		}

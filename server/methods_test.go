@@ -54,11 +54,15 @@ func TestMethodTable(t *testing.T) {
 			if service, _, _ := strings.Cut(method, "/"); slices.Contains(toolServices, service) {
 				prefix = "/liana.tools.v1."
 			}
-			want[prefix+method] = methodPolicy{policy.role, policy.class, slices.Contains(audited, method)}
+			want[prefix+method] = methodPolicy{policy.role, policy.class, slices.Contains(audited, method), nil}
 		}
 	}
 	r := newTestEnv(t, nil)
 	table := r.interceptor.methods
+	for method, policy := range want { // The type of the request is not part of the policy option.
+		policy.request = table[method].request
+		want[method] = policy
+	}
 	if len(table) != len(want) {
 		t.Errorf("the table has %d methods, want %d", len(table), len(want))
 	}

@@ -11,6 +11,7 @@ const (
 	frameHeaders   = 1
 	frameRSTStream = 3
 	flagEndStream  = 1
+	flagPadded     = 8
 )
 
 // frameHeader is the header of an HTTP/2 frame.
@@ -20,9 +21,11 @@ func (h frameHeader) length() int    { return int(binary.BigEndian.Uint32(h[:]) 
 func (h frameHeader) kind() byte     { return h[3] }
 func (h frameHeader) stream() uint32 { return binary.BigEndian.Uint32(h[5:]) &^ (1 << 31) }
 
+func (h frameHeader) has(flag byte) bool { return h[4]&flag != 0 }
+
 // endsResponse reports whether the frame is the last that a gRPC server sends on its stream.
 func (h frameHeader) endsResponse() bool {
-	isTrailers := h.kind() == frameHeaders && h[4]&flagEndStream != 0
+	isTrailers := h.kind() == frameHeaders && h.has(flagEndStream)
 	return h.kind() == frameRSTStream || isTrailers
 }
 

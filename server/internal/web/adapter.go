@@ -29,6 +29,8 @@ type Config struct {
 	Admit func(*http.Request) (capacity.Share, error)
 	// MaxBodyBytes limits the size of a request body.
 	MaxBodyBytes int
+	// Weigh returns how much of its share a complete body takes, or an error if it must not be decoded.
+	Weigh func(body []byte) (int64, error)
 	// IOTimeout limits the time to read a request body, and the time for each write of a response.
 	IOTimeout time.Duration
 	// Hosts lists the accepted Host names, in addition to those that allowsHost knows to be safe.
@@ -120,8 +122,7 @@ func (a *Adapter) serveAPI(w http.ResponseWriter, r *http.Request) {
 		memory:     memory,
 	}
 	defer body.release()
-	r.Body = body
-	if err := a.readBody(w, r); err != nil {
+	if err := a.readBody(w, r, body); err != nil {
 		writeError(w, err)
 		return
 	}

@@ -16,7 +16,7 @@ import (
 
 // readBody reads the whole request body into memory and replaces r.Body with it. Reading it first
 // ensures that a slow client ties up only its connection, not an RPC.
-func (a *Adapter) readBody(w http.ResponseWriter, r *http.Request) error {
+func (a *Adapter) readBody(w http.ResponseWriter, r *http.Request, body *meteredBody) error {
 	hasBody := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
 	switch {
 	case hasBody:
@@ -30,7 +30,7 @@ func (a *Adapter) readBody(w http.ResponseWriter, r *http.Request) error {
 
 	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(a.cfg.IOTimeout)) // not every ResponseWriter supports deadlines
-	b, err := io.ReadAll(r.Body)
+	b, err := io.ReadAll(body)
 	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
 	case errors.Is(err, capacity.ErrExhausted):
 		return err
@@ -49,6 +49,14 @@ func (a *Adapter) readBody(w http.ResponseWriter, r *http.Request) error {
 			rpcerr.ErrBody, r.Method)
 	}
 
+	weight, err := a.cfg.Weigh(b)
+	if err != nil {
+		return err
+	}
+	if err := body.charge(weight - body.n); err != nil {
+		return err
+	}
+
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	return nil
 }
@@ -62,15 +70,22 @@ type meteredBody struct {
 
 func (b *meteredBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if n == 0 {
+	if err := b.charge(int64(n)); err != nil {
 		return 0, err
 	}
-	if err := b.memory.Grow(b.n, int64(n)); err != nil {
-		return 0, err
+	return n, err
+}
+
+func (b *meteredBody) charge(n int64) error {
+	if n <= 0 {
+		return nil
+	}
+	if err := b.memory.Grow(b.n, n); err != nil {
+		return err
 	}
 
-	b.n += int64(n)
-	return n, err
+	b.n += n
+	return nil
 }
 
 func (b *meteredBody) release() { b.memory.Release(b.n) }

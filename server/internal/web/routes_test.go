@@ -93,6 +93,7 @@ func TestRoutesInvokeTheirRPC(t *testing.T) {
 	memory := capacity.NewLimit("bytes", "max_bytes", 1000).Share(capacity.Unauthenticated, capacity.Read)
 	adapter, err := New(Config{
 		Conn: conn, Admit: func(*http.Request) (capacity.Share, error) { return memory, nil },
+		Weigh:        func(body []byte) (int64, error) { return int64(len(body)), nil },
 		MaxBodyBytes: 1000, IOTimeout: time.Second,
 	})
 	if err != nil {
