@@ -100,9 +100,10 @@ type Console struct {
 	HideProgress bool
 }
 
-// Logf prints one line. It redacts passwords and API keys, because the output may be logged.
+// Logf prints one line. It redacts passwords and API keys, because the output may be logged. It escapes
+// unprintable characters, because a message may repeat the text of a user.
 func (c Console) Logf(format string, args ...any) {
-	fmt.Fprintln(c.Stderr, auth.Redact(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(c.Stderr, EscapeUnprintable(auth.Redact(fmt.Sprintf(format, args...))))
 }
 
 // LogWait prints the reason that a command is waiting.

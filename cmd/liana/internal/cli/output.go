@@ -45,7 +45,7 @@ func (p Printer) Value(v any, table func(w io.Writer)) error {
 	if !p.JSON {
 		return p.Table(table)
 	}
-	encoder := json.NewEncoder(p.W)
+	encoder := json.NewEncoder(&escapingWriter{w: p.W})
 	encoder.SetIndent("", "  ")
 	encoder.SetEscapeHTML(false)
 	if err := encoder.Encode(v); err != nil {
@@ -75,7 +75,7 @@ func MarshalJSON(m proto.Message) ([]byte, error) {
 	if err := json.Compact(&compact, text); err != nil {
 		return nil, fmt.Errorf("writing JSON: %w", err)
 	}
-	return compact.Bytes(), nil
+	return []byte(EscapeUnprintable(compact.String())), nil
 }
 
 // FormatVertex formats v for display as type:id, such as "user:42". It applies Escape to the ID.
@@ -111,7 +111,8 @@ func FormatTime(micros int64) string {
 	return time.UnixMicro(micros).UTC().Format("2006-01-02T15:04:05.999999Z07:00")
 }
 
-// FormatProperties returns a JSON object with sorted keys, or "" if there are no properties.
+// FormatProperties returns a JSON object with sorted keys and only printable characters, or "" if there are no
+// properties.
 func FormatProperties(properties map[string]string) string {
 	if len(properties) == 0 {
 		return ""
@@ -120,7 +121,7 @@ func FormatProperties(properties map[string]string) string {
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
 	_ = encoder.Encode(properties) // Encoding strings into a buffer cannot fail.
-	return string(bytes.TrimSpace(text.Bytes()))
+	return EscapeUnprintable(strings.TrimSpace(text.String()))
 }
 
 // FormatCounter formats a counter's key, or its vertex and metric, for display.

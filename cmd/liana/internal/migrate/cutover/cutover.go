@@ -22,6 +22,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/shellword"
 )
 
 // keyPrefix starts the key of every counter of a marker.
@@ -123,7 +124,8 @@ func (m *Marker) Check(ctx context.Context) error {
 		if counter.GetExists() {
 			return fmt.Errorf("the migration of the data in %s finished at %s, so that source may no longer change "+
 				"Liana; only if the application has never stopped writing to it, run "+
-				"`liana migrate finish FILE %[1]s --revert`", m.source, cli.FormatTime(counter.GetValue()))
+				"`liana migrate finish FILE %s --revert`",
+				m.source, cli.FormatTime(counter.GetValue()), shellword.Quote(m.source))
 		}
 	}
 	return nil

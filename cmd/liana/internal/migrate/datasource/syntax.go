@@ -1,8 +1,9 @@
 package datasource
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/lianadb/liana/server/shellword"
 )
 
 // optionSyntax is the way in which the user writes the options of a source. Messages about any kind of source need it.
@@ -47,12 +48,5 @@ func (s optionSyntax) enable(option string) string {
 	return s.name(option)
 }
 
-var plainWord = regexp.MustCompile(`^[\w./-][\w./:,=+@-]*$`)
-
 // ShellWord quotes text for a POSIX shell, unless it needs no quotes.
-func ShellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}
+func ShellWord(text string) string { return shellword.Quote(text) }
