@@ -195,8 +195,13 @@ func (c *systemClient) drawImport(n int, t modelEdgeType) []edgeMutation {
 	for i := range ms {
 		ms[i].value.tag, ms[i].allowOld = "", true
 	}
-	return slices.DeleteFunc(ms,
-		func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD || len(c.model.rejections(m)) > 0 })
+
+	// The command rejects a row that is older than the ttl by the time that it is read.
+	oldest := time.Now().Add(time.Hour - t.ttl).UnixMicro()
+	return slices.DeleteFunc(ms, func(m edgeMutation) bool {
+		mayBeTooOld := t.ttl > 0 && m.value.expireAt == 0 && m.value.time < oldest
+		return m.op != pb.MutationOp_ADD || mayBeTooOld || len(c.model.rejections(m)) > 0
+	})
 }
 
 // writeImportFile writes edges to a file and returns the arguments of the command that imports it.

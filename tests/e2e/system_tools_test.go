@@ -83,7 +83,11 @@ func (s *systemRun) exportAndImport(rng *rand.Rand) error {
 
 	for _, what := range shuffledCopy(rng, []string{"edges", "counters"}) {
 		file := fmt.Sprintf("exported-%s.%s", what, drawFrom(rng, "csv", "jsonl", "parquet"))
-		if err := s.runCLI(rng, "export", what, "--file", file); err != nil {
+		args := []string{"export", what, "--file", file}
+		if what == "edges" {
+			args = append(args, "--hidden", "omit")
+		}
+		if err := s.runCLI(rng, args...); err != nil {
 			return err
 		}
 		if err := s.runCLIOnce(target, "import", what, file); err != nil {

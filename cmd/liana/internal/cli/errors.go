@@ -29,7 +29,7 @@ func Usagef(format string, args ...any) error {
 const (
 	ExitFailed  = 1 // a request or file operation failed
 	ExitUsage   = 2 // the command line is invalid
-	ExitPartial = 3 // the cluster rejected a part of the input
+	ExitPartial = 3 // the cluster rejected a part of the input, or the answer is incomplete
 )
 
 // Exit codes of the check and verify commands.

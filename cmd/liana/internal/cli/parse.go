@@ -98,6 +98,22 @@ func parseDate(text string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
+// IsDate reports whether text is a day, a month or a year, whose start depends on the time zone.
+func IsDate(text string) bool {
+	_, ok := parseDate(text)
+	return ok
+}
+
+// DateAtOffset returns the start of a date in RFC 3339, in the time zone that is the given offset east of UTC. It
+// returns any other text unchanged.
+func DateAtOffset(text string, offset time.Duration) string {
+	date, ok := parseDate(text)
+	if !ok {
+		return text
+	}
+	return date.Add(-offset).Format(time.RFC3339)
+}
+
 // UnitMicros returns the number of microseconds in a time unit, and whether the unit is valid.
 // Units of a minute or more are valid only for relative times.
 func UnitMicros(unit string, relative bool) (int64, bool) {

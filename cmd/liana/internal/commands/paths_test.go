@@ -41,13 +41,12 @@ func TestFlagsWithoutEffectAreRejected(t *testing.T) {
 	file := clitest.WriteTempFile(t, `sources: {views: {urls: "redis://127.0.0.1:1", counter: "views:*"}}`)
 	verify := "migrate verify " + file + " "
 	for line, want := range map[string]string{
-		verify:                                             "--full",
-		verify + "--full --samples 5":                      "samples",
-		verify + "--full --trust-source":                   "--repair",
-		verify + "--full --dry-run":                        "--repair",
-		verify + "--full --save-dir dir":                   "--repair",
-		"backup list dir --s3-endpoint http://127.0.0.1:1": "starts with s3://",
-		"schema get --cert-key key.pem":                    "--cert",
+		verify + "--full --samples 5":                                             "samples",
+		verify + "--full --trust-source":                                          "--repair",
+		verify + "--full --dry-run":                                               "--repair",
+		verify + "--full --save-dir dir":                                          "--repair",
+		"backup list dir --s3-endpoint http://127.0.0.1:1":                        "starts with s3://",
+		"schema get --cert-key key.pem":                                           "--cert",
 		"import edges - --progress-file p --edge-type like --from user --to note": "standard input",
 	} {
 		clitest.Run(strings.Fields(line+" --addr "+addr)...).Expect(t, clitest.ExitUsage, want)

@@ -44,7 +44,7 @@ func NewVertexWriter(format string, w io.Writer, columns []string) Writer[*liana
 }
 
 func vertexRecord(v *lianav1.ExportedVertex) []string {
-	record := []string{v.GetId()}
+	record := []string{TextCell(v.GetId())}
 	for _, value := range v.GetValues() {
 		record = append(record, strconv.FormatInt(value, 10))
 	}

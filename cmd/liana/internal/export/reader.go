@@ -20,7 +20,7 @@ const defaultExportStall = 2 * time.Minute
 // Reader streams the edges or counters of a cluster that match a filter.
 type Reader struct {
 	Admin lianav1.AdminClient
-	// Graph is needed only if Filter has a vertex.
+	// Graph is needed only for AllEdges, and if Filter has a vertex.
 	Graph  lianav1.GraphClient
 	Filter Filter
 	// StallTimeout limits the wait for each message. Zero means two minutes.

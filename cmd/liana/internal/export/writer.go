@@ -2,6 +2,7 @@ package export
 
 import (
 	"bufio"
+	"encoding/base64"
 	"encoding/csv"
 	"encoding/json"
 	"errors"
@@ -40,9 +41,6 @@ type ParquetEdge struct {
 	Properties string `parquet:"properties,optional,json"`
 }
 
-// EdgeColumns is the CSV header of an edge export. It is also a valid --columns value for an import.
-const EdgeColumns = "src,type,dst,time,properties"
-
 var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	header: strings.Split(EdgeColumns, ","),
 	record: func(e *lianav1.Edge) []string {
@@ -62,9 +60,6 @@ var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	},
 }
 
-// AttributeColumns follow the other columns of an edge export that may have labels or expiry times.
-const AttributeColumns = "labels,expire_at"
-
 type parquetFullEdge struct {
 	ParquetEdge
 	Labels   string     `parquet:"labels,optional,json"`
@@ -81,13 +76,13 @@ var fullEdgeLayout = layout[*lianav1.Edge, parquetFullEdge]{
 	},
 }
 
-// FormatLabels returns a JSON array, or "" if there are no labels.
+// FormatLabels returns a JSON array that has only printable characters, or "" if there are no labels.
 func FormatLabels(labels []string) string {
 	if len(labels) == 0 {
 		return ""
 	}
 	text, _ := json.Marshal(labels) // Encoding strings cannot fail.
-	return string(text)
+	return cli.EscapeUnprintable(string(text))
 }
 
 func timeField(micros int64) string {
@@ -120,19 +115,13 @@ type ParquetCounter struct {
 	PeriodsSince *time.Time `parquet:"periods_since,optional,timestamp(microsecond)"`
 }
 
-// These columns form the CSV header of a counter export.
-const (
-	CounterColumns = "vertex,metric,key,value,expire_at"
-	PeriodColumns  = "period_start,period_end,periods_since"
-)
-
 var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
-	header: strings.Split(CounterColumns+","+PeriodColumns, ","),
+	header: strings.Split(CounterColumns+","+PeriodColumns+","+ExactKeyColumn, ","),
 	record: func(c *lianav1.ExportedCounter) []string {
+		key, exactKey := keyFields(c.GetKey() + string(c.GetBinaryKey()))
 		out := []string{
-			"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10),
-			timeField(c.GetExpireAt()),
-			timeField(c.GetPeriodStart()), timeField(c.GetPeriodEnd()), timeField(c.GetPeriodsSince()),
+			"", c.GetMetric(), key, strconv.FormatInt(c.GetValue(), 10), timeField(c.GetExpireAt()),
+			timeField(c.GetPeriodStart()), timeField(c.GetPeriodEnd()), timeField(c.GetPeriodsSince()), exactKey,
 		}
 		if c.GetVertex() != nil {
 			out[0] = vertexField(c.GetVertex())
@@ -154,6 +143,16 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 			PeriodsSince: timeColumn(c.GetPeriodsSince()),
 		}
 	},
+}
+
+// keyFields returns the cells of a key. The second one is no formula either, because the base64 of a text that starts
+// with an ASCII character starts with a letter.
+func keyFields(key string) (cell, exact string) {
+	cell = TextCell(key)
+	if cell != key {
+		exact = base64.StdEncoding.EncodeToString([]byte(key))
+	}
+	return cell, exact
 }
 
 // Writer writes rows to a buffer. Call Flush once at the end; some errors appear only then.

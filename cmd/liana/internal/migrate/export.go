@@ -98,6 +98,7 @@ func newExportEdgesCommand(env *cli.Env) *cobra.Command {
 	flags := new(exportFlags)
 	edgeType := ""
 	allColumns := false
+	hidden := ""
 	cmd := &cobra.Command{
 		Use:   "edges",
 		Short: "Export edges as CSV, JSON Lines or Parquet",
@@ -113,19 +114,27 @@ and expire_at follow. Without --all-columns, an export to standard output fails 
 that needs these columns comes after the first 10,000.
 
 An edge of a symmetric type appears once, with the smaller ID as its source if IDs are integers.
-The edges of hidden vertices are exported only with --vertex.
+
+The export stops if a selected edge belongs to a hidden vertex, unless --hidden decides. With include,
+such edges come first and look like all others, so save the output of "liana vertex hidden" too. They
+are read from one snapshot for each hidden vertex.
 ` + exportHelp + `
 
 --vertex exports the outgoing and incoming edges of one vertex, with that vertex as the source of
-symmetric edges. It reads only the lists of that vertex and needs only the read role, but it is
-not a snapshot, and omits edges to or from other hidden vertices. If the vertex itself is hidden, the
-command needs the admin role, and exports all of its edges from a snapshot. The vertex stays hidden.`,
+symmetric edges. It reads only the lists of that vertex, so it is not a snapshot. With --hidden omit,
+it needs only the read role. If the vertex itself is hidden, the command needs the admin role, and
+exports all of its edges from a snapshot. The vertex stays hidden.`,
 		Example: `  liana export edges --file edges.csv
   liana export edges --edge-type like --file likes.parquet
   liana export edges --edge-type like --file-format jsonl | gzip > likes.jsonl.gz
   liana export edges --vertex user:42 --file user-42.csv`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			policy := export.HiddenPolicy(hidden)
+			if policy != export.StopAtHidden && policy != export.IncludeHidden && policy != export.OmitHidden {
+				return cli.Usagef("--hidden: want stop, include or omit, got %q", hidden)
+			}
+
 			filter, err := parseFilter(cmd, env)
 			if err != nil {
 				return err
@@ -137,7 +146,7 @@ command needs the admin role, and exports all of its edges from a snapshot. The 
 				}
 				rows := export.NewEdgeWriter(flags.format, w, allColumns || slices.ContainsFunc(schema.EdgeTypes(),
 					func(def *graph.EdgeTypeDef) bool { return def.Labels != graph.NoLabels || def.TTL > 0 }))
-				n, err := export.NewReader(env, filter).Edges(cmd.Context(), edgeType, rows.Write)
+				n, err := export.NewReader(env, filter).AllEdges(cmd.Context(), edgeType, policy, rows.Write)
 				if err != nil {
 					return n, err
 				}
@@ -154,6 +163,8 @@ command needs the admin role, and exports all of its edges from a snapshot. The 
 	}
 	cmd.Flags().StringVar(&edgeType, "edge-type", "", "export only edges of this type (default: all types)")
 	addFilterFlags(cmd, "export only the edges from and to")
+	cmd.Flags().StringVar(&hidden, "hidden", string(export.StopAtHidden),
+		"what to do with the edges of hidden vertices: stop, include or omit")
 	cmd.Flags().BoolVar(&allColumns, "all-columns", false,
 		"always write the columns labels and expire_at; use it for standard output if any write sets an expiry")
 	flags.register(cmd)
@@ -167,8 +178,10 @@ func newExportCountersCommand(env *cli.Env) *cobra.Command {
 		Short: "Export counters as CSV, JSON Lines or Parquet",
 		Long: `Export all vertex metrics and free-form counters. The formats are:
 
-  csv      vertex,metric,key,value,expire_at,period_start,period_end,periods_since. A row has
-           either a vertex and metric, or a key. A time is microseconds since 1970, or empty.
+  csv      vertex,metric,key,value,expire_at,period_start,period_end,periods_since,binary_key.
+           A row has either a vertex and metric, or a key. A time is microseconds since 1970, or
+           empty. A key that a spreadsheet would evaluate, such as =6*7, gets an apostrophe in
+           front. Only then is binary_key set, to the exact key in base64.
   jsonl    One ExportedCounter message per line.
   parquet  vertex_type, vertex_id, metric, key, binary_key (for keys that are not UTF-8),
            value, expire_at, period_start, period_end, periods_since.
@@ -215,7 +228,7 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 	}
 
 	if flags.file == "" {
-		n, err := write(env.Stdout)
+		n, err := write(cli.EscapeForTerminal(env.Stdout))
 		if err == nil && !env.Out.JSON {
 			fmt.Fprintf(env.Stderr, "%s exported\n", cli.Plural(n, unit))
 		}

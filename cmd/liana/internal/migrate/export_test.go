@@ -50,8 +50,8 @@ func TestExportCounters(t *testing.T) {
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	slices.Sort(lines)
 	want := []string{
-		`,,"a,b",-3,4533710400000000,,,`, "note:7,views,,5,,,,",
-		"vertex,metric,key,value,expire_at,period_start,period_end,periods_since",
+		`,,"a,b",-3,4533710400000000,,,,`, "note:7,views,,5,,,,,",
+		"vertex,metric,key,value,expire_at,period_start,period_end,periods_since,binary_key",
 	}
 	if err != nil || !slices.Equal(lines, want) {
 		t.Errorf("%v: got %q, want %q", err, lines, want)

@@ -24,7 +24,7 @@ func TestExportsWaitForUnfinishedValues(t *testing.T) {
 	for i, line := range []string{"export vertices --vertex-type user --metric karma", "export counters"} {
 		weight := 3 + i
 		c.run("schema put --yes " + karmaSchema(t, fmt.Sprint("up: ", weight)))
-		rows := strings.ReplaceAll(c.run(line), ",,,,\n", "\n")
+		rows := strings.ReplaceAll(c.run(line), ",,,,,\n", "\n")
 		if got := strings.Count(rows, fmt.Sprint(",", 2*weight, "\n")); got != karmaUsers {
 			t.Errorf("liana %s: %d of %d users have their final karma", line, got, karmaUsers)
 		}

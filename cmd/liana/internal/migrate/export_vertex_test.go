@@ -21,7 +21,7 @@ func TestExportVertex(t *testing.T) {
 	}
 	s.Run("vertex hide user:hidden --wait")
 	for flags, want := range map[string][]string{
-		"user:a": {"user:a,follow,user:a,T,", "user:a,friend,user:b,T,", "user:a,friend,user:c,T,",
+		"user:a --hidden omit": {"user:a,follow,user:a,T,", "user:a,friend,user:b,T,", "user:a,friend,user:c,T,",
 			"user:a,like,comment:c,T,",
 			`user:a,like,note:1,T,"{""k"":""v""}"`, `user:b,follow,user:a,T,"{""k"":""w""}"`},
 		"user:c --edge-type friend": {"user:c,friend,user:a,T,", "user:c,friend,user:b,T,"},

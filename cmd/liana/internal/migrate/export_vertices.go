@@ -30,7 +30,8 @@ are 0. Counts exclude hidden edges, and derived counters can lag behind their ed
 while one of its derived counters is being computed, or one of its edge types is being loaded in bulk.
 
 A count by label, such as vote:in=up, has the column vote_in_up. A label appears in hexadecimal if it
-has characters other than ASCII letters, digits and underscores.
+has characters other than ASCII letters, digits and underscores. In CSV, an ID that a spreadsheet
+would evaluate, such as =6*7, gets an apostrophe in front.
 ` + exportHelp,
 		Example: `  liana export vertices --vertex-type note --file notes.csv
   liana export vertices --vertex-type note --count like:in --metric views --file notes.parquet

@@ -52,14 +52,18 @@ func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) 
 			"or auto (bulk only for a file of 8 MiB or more and an unused cluster)")
 	flags.StringVar(&f.TempDir, "temp-dir", "",
 		"directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
+	flags.BoolVar(&f.SkipExpired, "skip-expired", false,
+		"skip the edges that are older than the ttl of their type (default: reject them)")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 }
 
-// registerAdd adds the flag for sources that have counters.
-func (f *importFlags) registerAdd(cmd *cobra.Command) {
+// registerCounters adds the flags for sources that have counters.
+func (f *importFlags) registerCounters(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.Add, "add", "",
 		"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
+	cmd.Flags().StringVar(&f.PeriodsSince, "periods-since", "",
+		"for the totals of a metric with periods, the first `DAY` of the periods that you import too")
 }
 
 // validate completes the options, or returns a usage error.
@@ -107,7 +111,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (d
 		"which version of a repeated edge wins: first (keep the stored time and properties), "+
 			"last (overwrite them) or newest (default: first, but stop if that is ambiguous)")
 	if cmd.Name() == "counters" {
-		f.registerAdd(cmd)
+		f.registerCounters(cmd)
 	}
 
 	cmd.Args = cobra.ExactArgs(1)

@@ -113,7 +113,7 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 			if r := n.RunOn("rate", untimed); !strings.Contains(r.Stdout, "rejected: the row has no time") {
 				t.Errorf("got %+v, want a rejected row", r)
 			}
-			if r := n.RunOn("view", untimed+" --default-time 2013-01-01"); !strings.Contains(r.Stdout, `["x"]`) {
+			if r := n.RunOn("view", untimed+" --default-time now"); !strings.Contains(r.Stdout, `["x"]`) {
 				t.Errorf("got %+v, want the label", r)
 			}
 		}

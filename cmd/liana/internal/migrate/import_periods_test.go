@@ -96,7 +96,7 @@ func TestImportOfPeriodsIntoAnotherSchema(t *testing.T) {
 		{`periods: {step: 1h, keep: 30d}`, clitest.ExitFailed, "covers 24 hours"},
 		{`periods: {step: 1d, keep: 30d}`, clitest.ExitFailed, "utc_offset"},
 		{strings.Replace(eastDays, "30d", "10d", 1), 0, "1 row: skipped, because note.views has no periods before"},
-		{strings.Replace(eastDays, "30d", "60d", 1), 0, "set periods.since"},
+		{strings.Replace(eastDays, "30d", "60d", 1), clitest.ExitFailed, "set periods.since"},
 		{strings.Replace(eastDays, "30d", "30d, since: 2999-01-01", 1), clitest.ExitFailed, "lower its periods.since"},
 	} {
 		schema := "vertices: [{name: note, ids: string, metrics: [{name: views, " + test.periods + "}]}]\n" +
@@ -110,7 +110,7 @@ func TestImportOfPeriodsIntoAnotherSchema(t *testing.T) {
 	source.Run("schema put --yes " + clitest.WriteTempFile(t, since))
 	source.Want("export counters --file "+file, "^2 counters")
 	text, err := os.ReadFile(file)
-	if want := fmt.Sprintf("note:a,views,,7,,,,%d\n", eastDay(5).UnixMicro()); !strings.Contains(string(text), want) {
+	if want := fmt.Sprintf("note:a,views,,7,,,,%d,\n", eastDay(5).UnixMicro()); !strings.Contains(string(text), want) {
 		t.Errorf("got %q and the error %v, want the line %q", text, err, want)
 	}
 }
@@ -143,8 +143,8 @@ func TestImportFileOfDailyViews(t *testing.T) {
 	}
 
 	// The sum of all days is the total, which must not count as the views of today.
-	run(rows, "--columns vertex_id=note,value=n --ignore-columns date --duplicates sum").
-		Expect(t, 0, "counts in no window")
+	run(rows, "--columns vertex_id=note,value=n --ignore-columns date --duplicates sum --periods-since "+eastDate(40)).
+		Expect(t, 0)
 	want[0] = 123
 	n.WantSeries("note", "a", "views", want)
 
@@ -192,7 +192,7 @@ func TestMigrateTableOfDailyViews(t *testing.T) {
 
 			s.exec("root", "shop", "UPDATE daily SET n = 15 WHERE id = 2")
 			verify().Prints(t, 1, "note:7 views in the period "+eastDay(7).UTC().Format(time.RFC3339))
-			runImport(source).Prints(t, 0, "created 1 + existing 2")
+			runImport(source).Prints(t, 0, "created 0 + overwritten 1 + existing 2")
 			want[eastDay(7).UnixMicro()] = 15
 			n.WantSeries("note", "7", "views", want)
 

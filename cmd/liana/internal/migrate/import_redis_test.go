@@ -42,10 +42,12 @@ func TestImportRedisKinds(t *testing.T) {
 		"hash":    []string{"follows:{src}=user:follow:user", "stats:{note}=note:shares,views"},
 		"bitmap":  "reads:{note}=user:like:note",
 		"counter": []string{"views:{note}=note:views", "quota:*"},
+
+		"expiring": "keep",
 	}, "--policy", "skip")
 	r := clitest.Run(args...)
 	r.Expect(t, clitest.ExitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is not a 64-bit integer`,
-		"warning: 1 row: the key has a TTL", "the source has no timestamp")
+		"the source has no timestamp")
 	if r.Stdout != "read 20 = created 17 + existing 0 + rejected 3\n" ||
 		strings.Contains(r.Stderr, clitest.SourcePassword) {
 		t.Errorf("got %s%s", r.Stdout, r.Stderr)

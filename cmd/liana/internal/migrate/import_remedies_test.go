@@ -798,7 +798,10 @@ func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 	}
 
 	r, _ := run(nil)
-	r.Expect(t, 0, "expiring: skip")
+	r.Expect(t, clitest.ExitFailed, "expiring: keep", "expiring: skip")
+	if _, got := run(settings{"expiring": "keep"}); got != "1>7"+undated+" 2>7"+undated {
+		t.Errorf("got the edges %q, want those of both keys", got)
+	}
 	if _, got := run(settings{"expiring": "skip"}); got != "1>7"+undated {
 		t.Errorf("got the edges %q, want only that of the key without a TTL", got)
 	}
@@ -814,16 +817,13 @@ func TestMetricDoesNotInheritTTLOfKey(t *testing.T) {
 	s.Run("SET views:1 5", "SET views:2 6 EX 100000")
 
 	for expiring, want := range map[string]string{
-		"keep": "note:1,views,,5,,,, note:2,views,,6,,,,",
-		"skip": "note:1,views,,5,,,,",
+		"keep": "note:1,views,,5,,,,, note:2,views,,6,,,,,",
+		"skip": "note:1,views,,5,,,,,",
 	} {
 		addr := clitest.StartWithSchema(t, viewsSchema)
 		source := settings{"counter": "views:{note}=note:views", "expiring": expiring}
 		r := clitest.Run(redisArgs(t, "import", s, addr, source)...)
 		r.Expect(t, 0)
-		if warned := strings.Contains(r.Stderr, "expiring: skip"); warned != (expiring == "keep") {
-			t.Errorf("expiring: %s: got the messages %q", expiring, r.Stderr)
-		}
 
 		rows := strings.Fields(clitest.Run("export", "counters", "--addr", addr).Stdout)[1:]
 		slices.Sort(rows)

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/cutover"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
+	"github.com/lianadb/liana/server/shellword"
 )
 
 const uuidHelp = `A UUID in a binary column, such as BINARY(16), stands for the string of Java's UUID.toString(). If the
@@ -128,7 +129,7 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 	}
 
 	flags.register(cmd, env, "SOURCE")
-	flags.registerAdd(cmd)
+	flags.registerCounters(cmd)
 	return cmd
 }
 
@@ -250,10 +251,14 @@ func eachSource(env *cli.Env, sources []*migrationfile.Source, step func(int, *m
 			env.Logf("source %s:", s.Name)
 		}
 
-		if err := step(i, s); isFinding(err) {
-			findings = err
-		} else if err != nil {
+		err := step(i, s)
+		if err != nil && !isFinding(err) {
 			return err
+		}
+
+		// Skipped rows must not hide the differences of another source.
+		if exit, ok := errors.AsType[*cli.ExitError](err); ok && (findings == nil || exit.Code != cli.ExitPartial) {
+			findings = err
 		}
 	}
 	return findings
@@ -268,7 +273,7 @@ func isFinding(err error) bool {
 func namesOf(sources []*migrationfile.Source) string {
 	var names []string
 	for _, s := range sources {
-		names = append(names, s.Name)
+		names = append(names, shellword.Quote(s.Name))
 	}
 	return strings.Join(names, " ")
 }

@@ -130,8 +130,10 @@ sources:
 	}
 
 	// A difference in one source neither stops nor hides the others.
+	migrate("import", "stars").Expect(t, 0)
+	migrate("verify", "stars", "views").Prints(t, clitest.ExitFaults, "not repaired: counters")
 	migrate("import", "stars", "views", "--mode", "bulk").Expect(t, 0)
-	migrate("verify", "stars", "views").Expect(t, 0, "counters are not sampled")
+	migrate("verify", "stars", "views").Prints(t, 0, "1 counter: no differences")
 	r := migrate("verify", "--full")
 	r.Expect(t, clitest.ExitFaults, "source views")
 	if got := strings.Count(r.Stdout, "no differences"); got != 2 {

@@ -43,9 +43,10 @@ func AddVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {
 const verifyHelp = `Compare each source in turn. See "liana migrate --help" for the file.
 
 By default, random source edges are looked up in Liana. The edge counts of some of their
-vertices are also compared, which can reveal edges that only Liana has.
+vertices are also compared, which can reveal edges that only Liana has. Counters are not sampled, but
+all of them are compared.
 
---full compares every edge, and also the counters. It needs the admin role, and temporary disk
+--full compares every edge. It needs the admin role, and temporary disk
 space: 34 bytes plus the IDs and attributes per edge and side. Times are compared if the source has
 them, and properties, labels and expiry if they are mapped. A row that has expired is not missing.
 
@@ -71,7 +72,8 @@ Only the destination types that the source names are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that
 are hidden, or are being hidden, unhidden or deleted, are neither compared nor repaired.
 
-Exit codes: 0 no differences or all repaired, 1 differences remain, 2 the comparison failed.`
+Exit codes: 0 no differences or all repaired, 1 differences remain, 2 the comparison failed,
+3 no differences, but some rows of the source are invalid and could not be compared.`
 
 func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 	var opts verify.Options
@@ -90,10 +92,6 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 			all, sources, err := loadSources(args[0], args[1:])
 			if err != nil {
 				return err
-			}
-			hasEdges := func(s *migrationfile.Source) bool { return len(s.Contents().Variants) > 0 }
-			if !opts.Full && !slices.ContainsFunc(sources, hasEdges) {
-				return cli.Usagef("counters are not sampled; add --full to compare them")
 			}
 			for _, s := range sources {
 				if err := checkComparable(s, all); err != nil {
@@ -135,12 +133,6 @@ func checkComparable(s *migrationfile.Source, all []*migrationfile.Source) error
 }
 
 func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts verify.Options) error {
-	if !opts.Full && s.Contents().HasCounters() {
-		env.Logf("warning: counters are not sampled; add --full to compare them")
-	}
-	if !opts.Full && len(s.Contents().Variants) == 0 {
-		return nil
-	}
 	opts.Duplicates = s.Duplicates
 
 	source, err := s.Open(ctx, env.Logf)
@@ -163,6 +155,9 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	}
 	if report.DifferenceCount > 0 {
 		return &cli.ExitError{Code: cli.ExitFaults}
+	}
+	if report.Rejected > 0 {
+		return &cli.ExitError{Code: cli.ExitPartial}
 	}
 	return nil
 }

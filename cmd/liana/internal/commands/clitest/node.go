@@ -306,8 +306,8 @@ func (n *Node) CreateKey(args string) (secret, flag string) {
 	return secret, " --key-file " + WriteTempFile(n.T, secret)
 }
 
-// SortedEdges returns the exported edges in an order that does not depend on the shards.
+// SortedEdges returns the visible edges in an order that does not depend on the shards.
 func (e Endpoint) SortedEdges() string {
 	e.T.Helper()
-	return strings.Join(slices.Sorted(strings.Lines(e.Run("export edges"))), "")
+	return strings.Join(slices.Sorted(strings.Lines(e.Run("export edges --hidden omit"))), "")
 }

@@ -230,6 +230,9 @@ func PrepareImport(
 	if err != nil {
 		return out, err
 	}
+	if err := ambiguityError(ctx, source, missingTimeAmbiguities(out, info)...); err != nil {
+		return out, err
+	}
 	return out, checkMetrics(out.Schema, info.metrics, true)
 }
 

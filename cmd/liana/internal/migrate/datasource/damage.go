@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -27,8 +28,10 @@ var (
 const (
 	floatDamage = "is a floating-point number, which may have lost digits; " +
 		"export the column from the original data as text or as integers"
-	formulaDamage  = "is the error value of a spreadsheet; export the column from the original data as text"
-	missingDamage  = "stands for a missing value; correct the row, or omit it with --policy skip"
+	formulaDamage = "is the error value of a spreadsheet; export the column from the original data as text"
+	missingDamage = "stands for a missing value; correct the row, or omit it with --policy skip"
+	escapeDamage  = "has an apostrophe that keeps a spreadsheet from evaluating it; " +
+		"export the original data as JSON Lines or Parquet"
 	encodingDamage = "contains U+FFFD, which stands for a character that another tool could not decode; " +
 		"export the original data as UTF-8"
 )
@@ -56,6 +59,8 @@ func idDamage(id string) string {
 		return floatDamage
 	case slices.Contains(spreadsheetErrors, id):
 		return formulaDamage
+	case export.IsEscapedCell(id):
+		return escapeDamage
 	case slices.Contains(missingValues, id):
 		return missingDamage
 	}

@@ -60,6 +60,12 @@ func openDataFile(
 	if err != nil {
 		return nil, err
 	}
+	if err := checkWidth(file, opts); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	if err := kind.checkExportVersion(file, opts); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
 
 	f := &dataFile{
 		File:  file,

@@ -19,6 +19,8 @@ type recordKind struct {
 	exports map[datafile.Format]string
 	// exportExtras lists the columns that follow in some exports.
 	exportExtras []string
+	// csvExtras lists the columns that follow exportExtras in the latest version of CSV exports.
+	csvExtras []string
 	// aliases maps each role to the normalized column names that select it if --columns is omitted.
 	aliases map[string][]string
 	// required lists the roles that must be found among the column names.
@@ -100,6 +102,7 @@ func counterKind(vertexType, metric string) recordKind {
 			datafile.Parquet:   "vertex_type,vertex_id,metric,key,binary_key,value,expire_at",
 		},
 		exportExtras: strings.Split(export.PeriodColumns, ","),
+		csvExtras:    []string{export.ExactKeyColumn},
 		aliases: map[string][]string{
 			"vertex":      {"vertex"},
 			"vertex_type": {"vertextype"},
@@ -175,7 +178,10 @@ func isNumber(text string) bool { return text != "" && strings.Trim(text, "01234
 func (k recordKind) exportColumns(file *datafile.File) []string {
 	entries := strings.Split(k.exports[file.Format], ",")
 	if file.Format == datafile.JSONLines || len(file.Names) > len(entries) {
-		return append(entries, k.exportExtras...)
+		entries = append(entries, k.exportExtras...)
+	}
+	if file.Format == datafile.Delimited && len(file.Names) > len(entries) {
+		entries = append(entries, k.csvExtras...)
 	}
 	return entries
 }
@@ -187,13 +193,18 @@ func (k recordKind) isExport(file *datafile.File) bool {
 		return false
 	}
 	return !slices.ContainsFunc(entries, func(entry string) bool {
-		_, name := splitColumn(entry)
-		if parent, _, _ := strings.Cut(name, "."); parent == "vertex" { // It is null if the counter has a key.
-			name = parent
-		}
-		optional := file.Format == datafile.JSONLines && slices.Contains(k.exportExtras, name)
-		return !optional && !slices.Contains(file.Names, name)
+		optional := file.Format == datafile.JSONLines && slices.Contains(k.exportExtras, entry)
+		return !optional && lacksExportColumn(file, entry)
 	})
+}
+
+// lacksExportColumn reports whether the file lacks the column of an entry of recordKind.exports.
+func lacksExportColumn(file *datafile.File, entry string) bool {
+	_, name := splitColumn(entry)
+	if parent, _, _ := strings.Cut(name, "."); parent == "vertex" { // It is null if the counter has a key.
+		name = parent
+	}
+	return !slices.Contains(file.Names, name)
 }
 
 // splitColumn splits ROLE=NAME. Without a name, the column is named after its role or property.
@@ -387,7 +398,7 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 	for i, name := range file.Names {
 		role := kind.roleOf(name)
 		switch {
-		case isParent(name, file.Names) && file.Format == datafile.JSONLines && role != "properties",
+		case file.Format == datafile.JSONLines && isParent(name, file.Names) && role != "properties",
 			strings.HasPrefix(name, "properties."):
 		case role == "":
 		case slices.ContainsFunc(c.roles, func(other string) bool { return setSameField(role, other) }):

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 	"github.com/lianadb/liana/graph"
@@ -259,10 +260,8 @@ func (r *counterRows) parsePeriod(row *Row) error {
 	case start != "":
 		return p.setRange(row, start, r.field("period_end"))
 	case since != "":
-		return p.checkCoverage(row, since)
+		return p.setSince(row, since)
 	}
-
-	p.warnOfTotal(row)
 	return nil
 }
 
@@ -283,11 +282,11 @@ func (r *counterRows) parseKey() (string, error) {
 	key := r.field("key")
 	binary := r.field("binary_key")
 	switch {
-	case !utf8.ValidString(key) && !r.source.columns.isExport: // A CSV export has no binary_key column.
+	case !utf8.ValidString(key) && !r.source.columns.isExport: // A CSV export has such a key as it is.
 		return "", rejectf("key: not valid UTF-8; check --encoding, or use a binary_key column")
 	case binary == "":
 		return key, nil
-	case key != "":
+	case key != "" && !export.IsEscapedCell(key):
 		return "", rejectf("want either key or binary_key")
 	case r.source.Format == datafile.Parquet:
 		return binary, nil
@@ -295,6 +294,9 @@ func (r *counterRows) parseKey() (string, error) {
 	decoded, err := base64.StdEncoding.DecodeString(binary)
 	if err != nil {
 		return "", rejectf("binary_key: want base64, got %q", binary)
+	}
+	if key != "" && key != export.TextCell(string(decoded)) {
+		return "", rejectf("key and binary_key differ; leave one of them empty")
 	}
 	return string(decoded), nil
 }

@@ -130,9 +130,10 @@ func (f *dataFile) isCovered(name string) bool {
 // isNested reports whether a JSON key is inside the object that has the key parent.
 func isNested(name, parent string) bool { return strings.HasPrefix(name, parent+".") }
 
-// isParent reports whether any of names is nested in a JSON key.
+// isParent reports whether any of names, which must be sorted, is nested in a JSON key.
 func isParent(key string, names []string) bool {
-	return slices.ContainsFunc(names, func(name string) bool { return isNested(name, key) })
+	i, _ := slices.BinarySearch(names, key+".")
+	return i < len(names) && isNested(names[i], key)
 }
 
 // checkNewKey rejects a record with a JSON key that the start of the file lacks, unless the flags name it.

@@ -152,8 +152,10 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 // Warning describes what may surprise the user about a mutation, or returns "".
 func (m *Mapping) Warning(mutation *lianav1.Mutation) string {
 	switch byTime := m.def.ConflictWindow > 0; {
+	case m.IsOlderThanTTL(mutation):
+		return "skipped, because the edge is older than the ttl of its type"
 	case HasExpired(&m.def, mutation.Time, mutation.ExpireAt):
-		return "the edge's expire_at, or its time plus the ttl, has passed, so it is deleted at once"
+		return "the edge's expire_at has passed, so it is deleted at once"
 	case m.usesDefaultTime():
 		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
 	case byTime && (m.duplicates == "first" || m.duplicates == "last"):
@@ -161,6 +163,11 @@ func (m *Mapping) Warning(mutation *lianav1.Mutation) string {
 			m.syntax.mention("duplicates")
 	}
 	return m.vertices.warning(mutation)
+}
+
+// IsOlderThanTTL reports whether the ttl of its type would delete an edge at once, although its row has no expiry.
+func (m *Mapping) IsOlderThanTTL(mutation *lianav1.Mutation) bool {
+	return mutation.ExpireAt == 0 && HasExpired(&m.def, mutation.Time, 0)
 }
 
 // HasExpired reports whether an edge is overdue. Its time and its expiry are 0 if it has none.

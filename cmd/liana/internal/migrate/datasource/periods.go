@@ -83,24 +83,10 @@ func (p periodParser) setPeriod(row *Row, start, end int64) error {
 	return nil
 }
 
-// checkCoverage warns if the metric answers windows that start before the first period of an export.
-func (p periodParser) checkCoverage(row *Row, sinceField string) error {
-	since, err := p.times.parse([]byte(sinceField))
-	if err != nil {
+// setSince records the start of the periods that an export has for the total in row.
+func (p periodParser) setSince(row *Row, sinceField string) (err error) {
+	if row.periodsSince, err = p.times.parse([]byte(sinceField)); err != nil {
 		return rejectf("periods_since: %v", err)
 	}
-
-	if name, ps := p.metricOf(row); ps != nil && ps.First(time.Now().UnixMicro()).Micros() < since {
-		row.Warning = fmt.Sprintf("the export has no periods of %s before %s, so a window that starts earlier may "+
-			"be too small; set periods.since in the schema to refuse it", name, cli.FormatTime(since))
-	}
 	return nil
-}
-
-// warnOfTotal warns if the row has only the total of a metric that has periods.
-func (p periodParser) warnOfTotal(row *Row) {
-	if name, ps := p.metricOf(row); ps != nil {
-		row.Warning = fmt.Sprintf("the total of %s counts in no window; import its days with the role day, "+
-			"or set periods.since in the schema", name)
-	}
 }

@@ -43,6 +43,8 @@ type PreviewRow struct {
 	Value      *int64            `json:"value,omitempty"`
 	Add        bool              `json:"add,omitempty"` // Value is added to the counter
 	Warning    string            `json:"warning,omitempty"`
+	// OlderThanTTL is the result of Mapping.IsOlderThanTTL for an edge.
+	OlderThanTTL bool `json:"-"`
 }
 
 // String describes the row in one line, without its number.
@@ -120,6 +122,7 @@ func (p *PreviewRow) setEdge(r Row) error {
 	if m.ExpireAt != 0 {
 		p.ExpireAt = cli.FormatTime(m.ExpireAt)
 	}
+	p.OlderThanTTL = r.Mapping.IsOlderThanTTL(m)
 	p.Labels, p.Warning = m.Labels, cmp.Or(p.Warning, r.Mapping.Warning(m))
 	return nil
 }

@@ -33,7 +33,6 @@ type RedisOptions struct {
 	defaultTime int64
 	scoreMicros float64 // microseconds per score unit, or 0 if scores are not times
 
-	schema *graph.Schema // set by bind
 }
 
 // Contents returns what the keys hold. The options must have been compiled.
@@ -100,7 +99,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	if o.ChunkSize > 0 && !slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.ChunkSize > 0 }) {
 		return cli.Usagef("chunk_size: requires a bitmap pattern with {chunk}, such as 'likers:{note}:{chunk}'")
 	}
-	if o.Expiring != "keep" && o.Expiring != "skip" {
+	if o.Expiring != "" && o.Expiring != "keep" && o.Expiring != "skip" {
 		return cli.Usagef("expiring: want keep or skip, got %q", o.Expiring)
 	}
 
@@ -138,7 +137,6 @@ func (o *RedisOptions) Compile(now time.Time) error {
 // bind updates the Redis key patterns from the schema. If a vertex type has string IDs, the ID in
 // its pattern matches any text instead of only digits.
 func (o *RedisOptions) bind(schema *graph.Schema) {
-	o.schema = schema
 	for _, key := range o.keys {
 		if key.vertex != "" {
 			key.AnyText = cli.HasStringIDs(schema, key.vertex)
@@ -295,6 +293,12 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 			continue
 		}
 
+		// This is no row error, because a repair would then delete the edges that an import with keep has added.
+		if losesTTL && r.opts.Expiring == "" {
+			return Row{}, fmt.Errorf("the key %q has a TTL, which an edge or a metric does not inherit; "+
+				"add expiring: keep to import such keys without it, or expiring: skip to omit them", item.Key)
+		}
+
 		r.members++
 		out := Row{
 			Number:   r.members,
@@ -309,15 +313,9 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 		case item.Vanished:
 			return out, nil
 		case key.edges == nil:
-			if losesTTL {
-				out.Warning = "the key has a TTL, but a metric never expires (use expiring: skip to omit such keys)"
-			}
 			out.Counter, err = key.counter(item)
 			if err == nil && !r.opts.AllowDamaged {
 				err = key.ids.rejectDamagedCounter(out.Counter.Ref)
-			}
-			if err == nil && !losesTTL {
-				periodParser{schema: r.opts.schema}.warnOfTotal(&out)
 			}
 			return out, err
 		}
@@ -342,10 +340,6 @@ func (r *redisRows) fillEdge(out *Row, key *keyMapping, item *rediskeys.Item) {
 	if item.Value == "" || r.opts.scoreMicros == 0 {
 		timestamp = strconv.AppendInt(nil, r.opts.defaultTime, 10)
 		out.Warning = "the source has no timestamp; using " + cli.FormatTime(r.opts.defaultTime)
-	}
-
-	if item.ExpireAt != 0 {
-		out.Warning = "the key has a TTL, but its edges do not inherit it (use expiring: skip to omit such keys)"
 	}
 
 	out.Mapping = key.edges

@@ -141,6 +141,8 @@ type Row struct {
 	Vanished bool
 	// excluded is set if the row does not satisfy --where. Only an unfiltered reader returns such rows.
 	excluded bool
+	// periodsSince is the start of the periods that an export has beside the total in Counter, or 0.
+	periodsSince int64
 	// Text identifies the row in the rejects file.
 	Text []byte
 	// Warning, if not empty, describes an adjustment that was made to the row.

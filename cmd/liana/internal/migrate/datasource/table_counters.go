@@ -181,14 +181,12 @@ func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
 	}
 
 	out.Counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field, Tables: r.current.Table.Indexes()}
-
-	times := timeParser{unit: timeUnits["time"], zone: cmp.Or(r.source.opts.Mapping.zone, time.UTC)}
-	p := periodParser{schema: r.source.schema, times: &times, syntax: asKeys}
 	if !r.source.opts.hasDays {
-		p.warnOfTotal(&out)
 		return out, nil
 	}
 
+	times := timeParser{unit: timeUnits["time"], zone: cmp.Or(r.source.opts.Mapping.zone, time.UTC)}
+	p := periodParser{schema: r.source.schema, times: &times, syntax: asKeys}
 	fields := r.current.Fields
 	r.source.setValue(out.Counter, fields[1:])
 	err = p.setDay(&out, string(fields[len(fields)-1]))

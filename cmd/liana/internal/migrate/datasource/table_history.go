@@ -51,8 +51,8 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (am
 
 	// A key cannot tell a kind of thing, such as a comment, from a kind of action, such as an unlike.
 	if pair := s.findExcludedVersion(sample, make([]bool, len(s.Tables))); pair != "" {
-		s.logf("warning: %s; the table's unique key shows that they are of different kinds, so the first is imported; "+
-			"if the second cancels it, as an unlike does, exclude the first with NOT EXISTS in the key where", pair)
+		return []string{pair + "; the table's unique key shows that they are of different kinds, but the second " +
+			"may still cancel the first, as an unlike does; " + historyRemedy}, nil
 	}
 	if !s.rowsMayMove() && !slices.Contains(isDistinct, false) {
 		return nil, nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -17,6 +18,7 @@ import (
 type batcher struct {
 	rows         datasource.RowReader
 	stopAtBadRow bool
+	skipExpired  bool
 	batchRows    int
 	throttle     load.Throttle
 
@@ -60,7 +62,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 
 		mutation := &buffer[len(b.Mutations)]
 		if err == nil && row.Counter == nil && !row.Vanished {
-			if err = row.Mapping.Apply(mutation, row.Fields); err != nil {
+			if err = s.convert(&row, mutation); err != nil || row.Vanished {
 				mutation.Reset()
 			}
 		}
@@ -93,6 +95,26 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		s.bookmark = row.After
 	}
 	return s.finish(b)
+}
+
+var errOlderThanTTL = errors.New("the edge is older than the ttl of its type, so it would be deleted at once; " +
+	"raise the ttl, or add --skip-expired to omit such rows")
+
+// convert fills mutation from the row of an edge. It sets row.Vanished if the row is to be skipped.
+func (s *batcher) convert(row *datasource.Row, mutation *lianav1.Mutation) error {
+	if err := row.Mapping.Apply(mutation, row.Fields); err != nil {
+		return err
+	}
+	if !row.Mapping.IsOlderThanTTL(mutation) {
+		return nil
+	}
+	if !s.skipExpired {
+		return errOlderThanTTL
+	}
+
+	row.Vanished = true
+	row.Warning = row.Mapping.Warning(mutation)
+	return nil
 }
 
 // finish records in b where to resume reading the source, and returns b. If b is empty, finish

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -31,6 +32,10 @@ type Options struct {
 	// Add, if not empty, names an import that adds to the counters instead of setting them. Each counter
 	// accepts a name only once.
 	Add string
+	// PeriodsSince is the start of the periods that are imported beside the totals. See datasource.CheckTotals.
+	PeriodsSince string
+	// SkipExpired skips the edges that are older than the ttl of their type, instead of rejecting them.
+	SkipExpired bool
 	// Confirm is called before the import first replaces stored data, which its argument describes. An error stops
 	// the import. Nil means that the user has consented in advance.
 	Confirm func(ctx context.Context, what string) error
@@ -56,6 +61,11 @@ func (o *Options) Validate() error {
 
 	if len(o.Add) > graph.MaxReceipt || !utf8.ValidString(o.Add) {
 		return cli.Usagef("--add: want a name of 1 to %d bytes of UTF-8, got %q", graph.MaxReceipt, o.Add)
+	}
+	if o.PeriodsSince != "" {
+		if _, err := cli.ParseEdgeTime("--periods-since", o.PeriodsSince, time.Now()); err != nil {
+			return err
+		}
 	}
 	if o.Rate < 0 {
 		return cli.Usagef("--rows-per-second: want a positive number, or 0 for no limit, got %d", o.Rate)
@@ -100,6 +110,7 @@ func Run(
 		return nil, err
 	}
 	r.schema = first.Schema
+	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince)
 
 	if err := target.History.Advance(ctx); err != nil {
 		return nil, err
@@ -160,6 +171,7 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 	batches := &batcher{
 		rows:         rows,
 		stopAtBadRow: r.stopAtBadRow,
+		skipExpired:  opts.SkipExpired,
 		batchRows:    batchRows,
 		throttle:     load.NewThrottle(opts.Rate),
 	}
@@ -293,5 +305,16 @@ func Preview(
 			return nil, err
 		}
 	}
-	return datasource.ReadPreview(ctx, source, opts.Add != "")
+
+	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince)
+	preview, err := datasource.ReadPreview(ctx, source, opts.Add != "")
+	if err != nil {
+		return nil, err
+	}
+	for i, row := range preview.Rows {
+		if row.OlderThanTTL && !opts.SkipExpired {
+			preview.Rows[i] = datasource.PreviewRow{Number: row.Number, Rejected: errOlderThanTTL.Error()}
+		}
+	}
+	return preview, nil
 }

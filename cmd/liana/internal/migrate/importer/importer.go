@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
@@ -210,7 +211,9 @@ func (r *importer) writeRejected(bad load.RejectedRow) error {
 	if r.rejects == nil {
 		return nil
 	}
-	err := r.rejects.Write([]string{strconv.FormatUint(bad.Number, 10), bad.Reason, string(bad.Text)})
+	err := r.rejects.Write([]string{
+		strconv.FormatUint(bad.Number, 10), export.TextCell(bad.Reason), export.TextCell(string(bad.Text)),
+	})
 	if err != nil {
 		return fmt.Errorf("writing the rejects file: %w", err)
 	}

@@ -20,9 +20,27 @@ const maxCountedLists = 100
 // difference in edge counts.
 const MaxNeighbors = 100_000
 
-// compareSamples checks random source edges against Liana. It also compares the edge counts of some
-// of their vertices, which reveals edges that only Liana has.
+// compareSamples checks all counters of the source against Liana, and a sample of its edges.
 func (v *verifier) compareSamples(ctx context.Context) error {
+	if v.source.Info().HasCounters {
+		rows, err := v.source.Rows(ctx, nil, pageRows)
+		if err != nil {
+			return err
+		}
+		if err := v.readSource(ctx, rows, func(edgeRecord, *lianav1.Mutation) error { return nil }); err != nil {
+			return err
+		}
+	}
+
+	if len(v.types) == 0 {
+		return nil
+	}
+	return v.compareEdgeSamples(ctx)
+}
+
+// compareEdgeSamples checks random source edges against Liana. It also compares the edge counts of some
+// of their vertices, which reveals edges that only Liana has.
+func (v *verifier) compareEdgeSamples(ctx context.Context) error {
 	rows, err := v.source.Sample(ctx, v.opts.Samples)
 	if err != nil {
 		return err
