@@ -13,13 +13,12 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/shellword"
 )
 
 // demoResult describes the loaded data, and the vertices used in the suggested commands.
 type demoResult struct {
 	Likes int `json:"likes"`
-	// LikesOnly is true if the cluster does not have the demo's schema, which the other data needs.
-	LikesOnly bool `json:"likes_only"`
 	// Created and Existing count the edges of all types.
 	Created     uint64  `json:"created"`
 	Existing    uint64  `json:"existing"`
@@ -45,9 +44,8 @@ func NewDemoCommand(env *cli.Env) *cobra.Command {
 100,000 likes from 16,554 users on 10,506 notes over the last 60 days, with authors, follows,
 favorites and views. A second run with the same flags adds nothing.
 
-On a new cluster, the command first extends the default schema with rankings, with views by day,
-and with the views of each author. If the cluster has another schema, has counted views or holds
-over 1,000 edges, the command keeps the schema and loads only likes.`,
+The command first extends the default schema with rankings, with views by day, and with the views of
+each author. It needs the admin role, and refuses a cluster that has a schema or data of its own.`,
 		Example: `  liana demo
   liana demo --likes 1000 --seed 7`,
 		Args: cobra.NoArgs,
@@ -78,25 +76,15 @@ over 1,000 edges, the command keeps the schema and loads only likes.`,
 }
 
 func runDemo(ctx context.Context, env *cli.Env, opts load.Options, batchSize int, data *demoData) error {
-	// Fail quickly if the server is unreachable or its schema has no "like" edge type.
-	if err := load.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
-		return err
-	}
-	obstacle, err := applyDemoSchema(ctx, env)
-	if err != nil {
+	if err := prepareDemoCluster(ctx, env, data); err != nil {
 		return err
 	}
 
 	result := &demoResult{
 		Likes:       len(data.likes),
-		LikesOnly:   obstacle != "",
 		BusiestUser: fmt.Sprintf("user:%d", data.busiestUser),
 		BusiestNote: fmt.Sprintf("note:%d", data.busiestNote),
 		Liker:       fmt.Sprintf("user:%d", data.liker),
-	}
-	if result.LikesOnly {
-		env.Logf("loading only likes, because %s; a new server gets authors, follows and views too", obstacle)
-		data.otherEdges, data.increments = nil, nil
 	}
 
 	start := time.Now()
@@ -154,7 +142,7 @@ func loadDemoCounters(ctx context.Context, env *cli.Env, increments []*lianav1.I
 func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 	addr := ""
 	if env.Conn.Addr != cli.DefaultAddr {
-		addr = " --addr " + env.Conn.Addr
+		addr = " --addr " + shellword.Quote(env.Conn.Addr)
 	}
 
 	commands := []string{
@@ -164,20 +152,16 @@ func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 		"edge has " + r.Liker + " like " + r.BusiestNote,
 		"edge count " + r.BusiestNote + " liked_by --since -7d",
 		"edge add user:1000000 like " + r.BusiestNote,
-	}
-	loaded := fmt.Sprintf("%d likes", r.Likes)
-	if !r.LikesOnly {
-		loaded += " with authors, follows and views"
-		commands = append(commands,
-			"counter incr "+r.BusiestNote+" views",
-			"counter get "+r.BusiestNote+" views --since -7d --by-period",
-			"vertex get "+r.BusiestUser,
-			"ranking get most_viewed --limit 5")
+		"counter incr " + r.BusiestNote + " views",
+		"counter get " + r.BusiestNote + " views --since -7d --by-period",
+		"vertex get " + r.BusiestUser,
+		"ranking get most_viewed --limit 5",
+		"check",
 	}
 
-	fmt.Fprintf(w, "Loaded %s in %.1f s (edges: created %d, existing %d). Try:\n\n",
-		loaded, r.Seconds, r.Created, r.Existing)
-	for _, command := range append(commands, "check") {
+	fmt.Fprintf(w, "Loaded %d likes with authors, follows and views in %.1f s (edges: created %d, existing %d). "+
+		"Try:\n\n", r.Likes, r.Seconds, r.Created, r.Existing)
+	for _, command := range commands {
 		fmt.Fprintf(w, "  liana%s %s\n", addr, command)
 	}
 	fmt.Fprintln(w, "\nRankings and totals can take 10 seconds to show the new data.")

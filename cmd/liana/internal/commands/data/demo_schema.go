@@ -3,11 +3,10 @@ package data
 import (
 	"context"
 	"fmt"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	"slices"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -33,59 +32,76 @@ edges:
   - {name: published, from: user, to: note, inverse: published_by}
 `
 
-// maxTrialEdges is the most edges that a cluster may hold to count as new. It allows for those of a guide's commands.
-const maxTrialEdges = 1000
-
-// applyDemoSchema gives demoSchema to a new cluster. If the cluster must keep another schema, it returns the reason.
-func applyDemoSchema(ctx context.Context, env *cli.Env) (obstacle string, err error) {
-	defer func() {
-		if status.Code(err) == codes.PermissionDenied {
-			obstacle, err = "the API key cannot change the schema", nil
-		}
-	}()
-
+// prepareDemoCluster gives demoSchema to the cluster. It fails if the cluster has anything other than sample data.
+func prepareDemoCluster(ctx context.Context, env *cli.Env, data *demoData) error {
 	current, err := env.FetchSchema(ctx)
-	switch {
-	case err != nil || isSchema(current, demoSchema):
-		return "", err
-	case !isSchema(current, graph.DefaultSchema().YAML()):
-		return "the cluster has its own schema", nil
+	if err != nil {
+		return err
 	}
 
-	totals, err := env.Graph().GetTotals(ctx, new(lianav1.GetTotalsRequest))
-	if err != nil {
-		return "", err
+	hasDemoSchema := isSchema(current, demoSchema)
+	if !hasDemoSchema && !isSchema(current, graph.DefaultSchema().YAML()) {
+		return notEmptyError(env, "its own schema")
 	}
-	if obstacle := describeUse(totals); obstacle != "" {
-		return obstacle, nil
+	if err := checkOnlySampleData(ctx, env, data); err != nil {
+		return err
+	}
+	if hasDemoSchema {
+		return nil
 	}
 
 	_, err = env.Admin().PutSchema(ctx, &lianav1.PutSchemaRequest{Yaml: demoSchema, IfVersion: current.Version})
 	if err != nil {
-		return "", err
+		return err
 	}
 
 	env.Logf(`added rankings, periods and views_received to the schema; "liana schema get" prints it`)
-	return "", nil
+	return nil
 }
 
-// describeUse returns "" if the totals are those of a new cluster, and otherwise the reason why they are not.
-func describeUse(totals *lianav1.GetTotalsResponse) string {
-	for _, t := range totals.GetMetrics() {
-		// The periods of a metric that has values would be complete only from tomorrow on.
-		if t.GetMetric() == "views" && t.GetSum() != 0 {
-			return "the cluster has counted views"
-		}
+func notEmptyError(env *cli.Env, found string) error {
+	return fmt.Errorf("sample data goes only into an empty cluster, but the one at %s has %s; "+
+		"start another server with a new data directory", env.Conn.Addr, found)
+}
+
+// checkOnlySampleData returns an error unless the cluster is empty, apart from what an earlier run has written and
+// the edges that the README and the quick start add before the demo.
+func checkOnlySampleData(ctx context.Context, env *cli.Env, data *demoData) error {
+	unwritten := make(map[string]bool)
+	for _, m := range slices.Concat(data.likes, data.otherEdges) {
+		unwritten[fmt.Sprintf("user:%s %s %s:%s", m.SrcId, m.Type, m.DstType, m.DstId)] = true
 	}
 
-	var edges int64
-	for _, t := range totals.GetEdges() {
-		edges += t.GetCount()
+	reader := export.NewReader(env, export.Filter{})
+	_, err := reader.AllEdges(ctx, "", export.IncludeHidden, func(e *lianav1.Edge) error {
+		name := cli.FormatEdge(e)
+		if !unwritten[name] && name != "user:42 like note:7" && name != "user:1 follow user:42" {
+			return notEmptyError(env, "the edge "+name)
+		}
+		delete(unwritten, name)
+		return nil
+	})
+	if err != nil {
+		return err
 	}
-	if edges > maxTrialEdges {
-		return fmt.Sprintf("the cluster already holds %d edges", edges)
+
+	// An application may well count the views of the same IDs. The demo writes its counters after all of its edges.
+	counters := make(map[string]bool)
+	for _, increment := range data.increments {
+		counters[cli.FormatCounter(increment.Counter)] = len(unwritten) == 0
 	}
-	return ""
+
+	_, err = reader.Counters(ctx, func(c *lianav1.ExportedCounter) error {
+		name := cli.FormatCounter(&lianav1.CounterRef{
+			Vertex: c.Vertex, Metric: c.Metric, Key: c.Key, BinaryKey: c.BinaryKey,
+		})
+		isDerived := c.GetVertex().GetType() == "user" // Both schemas derive all metrics of users.
+		if !isDerived && !counters[name] {
+			return notEmptyError(env, "the counter "+name)
+		}
+		return nil
+	})
+	return err
 }
 
 // isSchema reports whether s declares the same as text, apart from numeric IDs.

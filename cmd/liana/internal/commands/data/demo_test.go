@@ -17,7 +17,6 @@ import (
 type demoOutput struct {
 	Created, Existing uint64
 	Liker             string
-	LikesOnly         bool   `json:"likes_only"`
 	BusiestUser       string `json:"busiest_user"`
 	BusiestNote       string `json:"busiest_note"`
 }
@@ -32,9 +31,10 @@ func runDemo(t *testing.T, s clitest.Endpoint, flags string) (out demoOutput) {
 
 func TestDemoFillsNewCluster(t *testing.T) {
 	s := clitest.StartNode(t, "")
-	s.Run("edge add user:1000000 like note:1000000") // as after the README's commands
+	s.Run("edge add user:42 like note:7") // as in the quick start
+	s.Run("edge add user:1 follow user:42")
 	first := runDemo(t, s, "--likes 5000")
-	if first.LikesOnly || first.Created <= 5000 || first.Existing != 0 {
+	if first.Created <= 5000 || first.Existing != 0 {
 		t.Errorf("the first run printed %+v", first)
 	}
 	s.Want("edge has "+first.Liker+" like "+first.BusiestNote, "yes")
@@ -58,7 +58,7 @@ func TestDemoFillsNewCluster(t *testing.T) {
 	}
 
 	second := runDemo(t, s, "--likes 5000")
-	if second.LikesOnly || second.Created != 0 || second.Existing != first.Created {
+	if second.Created != 0 || second.Existing != first.Created {
 		t.Errorf("the second run printed %+v after %+v", second, first)
 	}
 	if again := s.Run("vertex get " + first.BusiestNote); again != note {
@@ -109,46 +109,41 @@ func runSuggestions(t *testing.T, output string, want int) {
 	}
 }
 
-func TestDemoKeepsSchemaOfClusterInUse(t *testing.T) {
+func TestDemoRefusesClusterInUse(t *testing.T) {
 	for reason, prepare := range map[string]func(*testing.T, clitest.Endpoint){
 		"its own schema": func(t *testing.T, s clitest.Endpoint) {
 			text := s.Run("schema get") + "    - {name: block, from: user, to: user}\n"
 			s.Run("schema put " + clitest.WriteTempFile(t, text))
 		},
-		"counted views": func(_ *testing.T, s clitest.Endpoint) {
-			s.Run("counter incr note:7 views")
-			s.Await("totals", `views +note +1`)
-		},
-		"holds 1001 edges": func(t *testing.T, s clitest.Endpoint) {
-			var rows strings.Builder
-			for user := range 1001 {
-				fmt.Fprintf(&rows, "%d,1000000\n", user+1)
-			}
-			clitest.MustRun(t, clitest.ImportArgs(s.Addr, clitest.WriteTempFile(t, rows.String()))...)
-			s.Await("totals", `like +note +1001`)
+		"the counter note:6059 views": func(_ *testing.T, s clitest.Endpoint) { s.Run("counter incr note:6059 views") },
+		"the counter visits":          func(_ *testing.T, s clitest.Endpoint) { s.Run("counter incr --key visits") },
+		"the edge user:1 like note:2": func(_ *testing.T, s clitest.Endpoint) { s.Run("edge add user:1 like note:2") },
+		"the edge user:3 like note:4": func(_ *testing.T, s clitest.Endpoint) {
+			s.Run("edge add user:3 like note:4")
+			s.Run("vertex hide user:3 --wait")
 		},
 	} {
 		t.Run(reason, func(t *testing.T) {
 			s := clitest.StartNode(t, "")
 			prepare(t, s)
-			schema := s.Run("schema get")
-
-			r := clitest.Run("demo", "--likes", "500", "--addr", s.Addr)
-			r.Expect(t, 0, "loading only likes", reason)
-			if !strings.Contains(r.Stdout, "created 500, existing 0") || s.Run("schema get") != schema {
-				t.Errorf("got %s and the schema\n%s", r.Stdout, s.Run("schema get"))
+			contents := func() string {
+				return s.Run("schema get") + s.Run("export edges --hidden include") + s.Run("export counters")
 			}
-			runSuggestions(t, r.Stdout, 7)
+			before := contents()
+
+			clitest.Run("demo", "--likes", "500", "--addr", s.Addr).Expect(t, clitest.ExitFailed, "empty", reason)
+			if after := contents(); after != before {
+				t.Errorf("the cluster changed from\n%s\nto\n%s", before, after)
+			}
 		})
 	}
 }
 
-func TestDemoWithoutAdminKeyLoadsOnlyLikes(t *testing.T) {
+func TestDemoNeedsAdminKey(t *testing.T) {
 	n := clitest.StartNodeWith(t, func(*node.Config) {})
 	_, asAdmin := n.CreateKey("ops --role admin")
 	_, asWriter := n.CreateKey("app --role write" + asAdmin)
 
-	if out := runDemo(t, n.Endpoint, "--likes 10"+asWriter); !out.LikesOnly || out.Created != 10 {
-		t.Errorf("got %+v, want only 10 likes", out)
-	}
+	n.Want("demo --likes 10"+asWriter, "error:.*admin")
+	n.Want("export edges"+asAdmin, "^src,type,dst,time,properties\n$")
 }
