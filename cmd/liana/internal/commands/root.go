@@ -84,7 +84,7 @@ If standard input is a terminal, a command that destroys more than one edge or c
 unless you add --yes. In the background, it fails instead. With any other input, such as a pipe,
 --yes is needed only for undo, a schema that drops data, and --mode bulk.
 
-Exit codes: 0 success, 1 failure, 2 invalid usage, 3 an import or sync skipped rows.
+Exit codes: 0 success, 1 failure, 2 invalid usage, 3 skipped rows or an incomplete answer.
 The check, verify and status commands list their own exit codes.`,
 		Example: `  liana demo
   liana edge add user:42 like note:7

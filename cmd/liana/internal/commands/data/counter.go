@@ -73,7 +73,7 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.expireAt, "expire-at", "",
 		"with --key, the expiration time, such as +1d; ignored if the counter already exists")
 	cmd.Flags().StringVar(&f.time, "time", "",
-		"when the event happened, such as -2d, for a metric with periods; a date is in UTC (default: now)")
+		"when the event happened, such as -2d, for a metric with periods; a date is in its zone (default: now)")
 	cmd.Flags().StringVar(&f.receipt, "receipt", "",
 		"name of up to 64 bytes; a later increment of the counter with the same receipt fails")
 	cmd.Flags().DurationVar(&f.receiptTTL, "receipt-ttl", 0,
@@ -83,7 +83,7 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 			cli.QuotaZoneHelp)
 }
 
-func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByRequest, error) {
+func (f *incrFlags) request(cmd *cobra.Command, env *cli.Env, args []string) (*lianav1.IncrByRequest, error) {
 	counter, rest, err := f.counter(cmd, args)
 	if err != nil {
 		return nil, err
@@ -116,6 +116,11 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 		increment.Max = &f.max
 	}
 	if increment.ExpireAt, err = parseExpiry(f.expireAt); err != nil {
+		return nil, err
+	}
+
+	err = resolveMetricDates(cmd.Context(), env, []*lianav1.Vertex{counter.Vertex}, []string{counter.Metric}, &f.time)
+	if err != nil {
 		return nil, err
 	}
 	if f.time != "" {
@@ -154,7 +159,7 @@ in that case, because a relative time differs on each retry.`,
 		Annotations: map[string]string{cmdutil.TakesNegatives: "yes"},
 		Args:        cobra.MaximumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request, err := flags.request(cmd, args)
+			request, err := flags.request(cmd, env, args)
 			if err != nil {
 				return err
 			}
@@ -200,10 +205,6 @@ oldest period is rejected.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := &lianav1.GetCounterRequest{Consistency: flags.consistency, ByPeriod: flags.byPeriod}
 			var err error
-			if request.Window, err = flags.window.Window(time.Now()); err != nil {
-				return err
-			}
-
 			if cmd.Flags().Changed("key") || len(args) == 0 {
 				var rest []string
 				if request.Counter, rest, err = flags.counter(cmd, args); err != nil {
@@ -219,6 +220,15 @@ oldest period is rejected.`,
 				}
 				request.Counter = &lianav1.CounterRef{Vertex: vertex}
 				request.Metrics = args[1:]
+			}
+
+			err = resolveMetricDates(cmd.Context(), env, []*lianav1.Vertex{request.Counter.Vertex}, request.Metrics,
+				&flags.window.Since, &flags.window.Until)
+			if err != nil {
+				return err
+			}
+			if request.Window, err = flags.window.Window(time.Now()); err != nil {
+				return err
 			}
 
 			table := printCounters
@@ -239,8 +249,8 @@ oldest period is rejected.`,
 // addPeriodFlags adds the flags that select a window of a metric.
 func addPeriodFlags(cmd *cobra.Command, f *cli.WindowFlags) {
 	cmd.Flags().StringVar(&f.Since, "since", "",
-		"add up a metric from the period with this time, such as -7d; a date is in UTC")
-	cmd.Flags().StringVar(&f.Until, "until", "", "add up a metric until this time; a date is in UTC")
+		"add up a metric from the period with this time, such as -7d; a date is in the metric's zone")
+	cmd.Flags().StringVar(&f.Until, "until", "", "add up a metric until this time; a date is in the metric's zone")
 }
 
 // printWindows prints a row for each period, or else for each sum.

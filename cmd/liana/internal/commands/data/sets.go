@@ -27,7 +27,8 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	f.readFlags.register(cmd)
 	addNeighborTypeFlag(cmd, &f.neighborType)
 	cmd.Flags().Int32Var(&f.limit, "limit", 0, limit)
-	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "maximum number of edges to scan, up to 1000000 (default 100000)")
+	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0,
+		"stop after scanning this many edges, up to 1000000, and exit with code 3 if the answer is incomplete")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
 	if window {
 		cmd.Flags().StringVar(&f.window.Since, "since", "",
@@ -138,14 +139,14 @@ func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error)
 	return a, b, err
 }
 
-// combine requests one page of a set operation and prints it.
+// combine prints one page of a set operation, or the number of all of its members.
 func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, args []string) error {
 	a, b, err := f.parseLists(args)
 	if err != nil {
 		return err
 	}
 
-	page, err := env.Graph().CombineLists(ctx, &lianav1.CombineListsRequest{
+	page, err := completePage(ctx, env.Graph(), &lianav1.CombineListsRequest{
 		Op:          op,
 		A:           a,
 		B:           b,
@@ -168,6 +169,9 @@ func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, 
 			fmt.Fprintf(w, "%s\n", formatMemberRow(m))
 		}
 	})
+	if err == nil && isCutShort(page, f.limit) {
+		return incompleteSetError(page)
+	}
 	if next := page.GetNextPageToken(); err == nil && next != "" && !env.Out.JSON {
 		fmt.Fprintf(env.Stderr, "more results may be available; continue with --page-token %s\n", next)
 	}
@@ -176,11 +180,49 @@ func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, 
 
 func printSetCount(env *cli.Env, page *lianav1.CombineListsResponse) error {
 	err := env.Out.Message(page, func(w io.Writer) { fmt.Fprintln(w, page.GetCount()) })
-	if err == nil && page.GetLimitReached() && !env.Out.JSON {
-		fmt.Fprintf(env.Stderr, "the count reached the limit of scanned edges and may be too low; "+
-			"raise --max-edges, or count the rest with --page-token %s\n", page.GetNextPageToken())
+	if err == nil && page.GetLimitReached() {
+		return incompleteSetError(page)
 	}
 	return err
+}
+
+func incompleteSetError(page *lianav1.CombineListsResponse) error {
+	return &cli.ExitError{Code: cli.ExitPartial, Err: fmt.Errorf("the answer is incomplete, because it has reached "+
+		"--max-edges; omit that flag, or get the rest with --page-token %s", page.GetNextPageToken())}
+}
+
+// defaultSetPageSize is the server's default for the size of a page.
+const defaultSetPageSize = 100
+
+// isCutShort reports whether a page has ended at the limit of scanned edges, before it was full.
+func isCutShort(page *lianav1.CombineListsResponse, pageSize int32) bool {
+	return page.GetNextPageToken() != "" && len(page.GetMembers()) < int(cmp.Or(pageSize, defaultSetPageSize))
+}
+
+// completePage follows the page tokens until it has a full page or the whole count. If the request limits the edges to
+// scan, it makes only one call.
+func completePage(
+	ctx context.Context, client lianav1.GraphClient, req *lianav1.CombineListsRequest,
+) (*lianav1.CombineListsResponse, error) {
+	pageSize := cmp.Or(req.PageSize, defaultSetPageSize)
+	page, err := client.CombineLists(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+
+	for req.MaxEdges == 0 && isCutShort(page, pageSize) { // A count has no members, so it is never full.
+		req.PageToken = page.GetNextPageToken()
+		req.PageSize = pageSize - int32(len(page.GetMembers()))
+		next, err := client.CombineLists(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+
+		next.Members = append(page.Members, next.Members...)
+		next.Count += page.Count
+		page = next
+	}
+	return page, nil
 }
 
 func formatMemberRow(m *lianav1.SetMember) string {

@@ -32,7 +32,9 @@ depth and the vertex from which it was reached.
 
 A STEP is TYPE[:in|:out][:LIMIT]. It gives the edge type, the direction (default out) and the
 maximum number of edges to follow per vertex (default 1000). The last step repeats up to --depth.
-If a step reaches several vertex types, the next step continues from those that have its edge type.`,
+If a step reaches several vertex types, the next step continues from those that have its edge type.
+
+The exit code is 3 if --max-edges, or the default of LIMIT or --limit, has cut the answer short.`,
 		Example: `  liana query traverse user:42 follow --depth 2
   liana query traverse user:42 follow like:50 --limit 500
   liana query traverse user:42 follow like --neighbor-type user,comment
@@ -132,13 +134,28 @@ func runTraverse(ctx context.Context, env *cli.Env, request *lianav1.TraverseReq
 		return err
 	}
 
-	if env.Out.JSON {
-		return nil
-	}
+	var incomplete error
 	for _, truncation := range result.GetEnd().GetTruncations() {
-		fmt.Fprintln(env.Stderr, formatTruncation(truncation, result.GetEnd()))
+		if !env.Out.JSON {
+			fmt.Fprintln(env.Stderr, formatTruncation(truncation, result.GetEnd()))
+		}
+		if !isRequested(truncation, request) {
+			incomplete = &cli.ExitError{Code: cli.ExitPartial}
+		}
 	}
-	return nil
+	return incomplete
+}
+
+// isRequested reports whether a truncation is due to a number of results that the user has asked for.
+func isRequested(truncation *lianav1.TraverseTruncation, request *lianav1.TraverseRequest) bool {
+	switch truncation.GetLimit() {
+	case lianav1.TraverseTruncation_STEP_LIMIT:
+		step := min(max(int(truncation.GetDepth()), 1), len(request.Steps))
+		return request.Steps[step-1].Limit != 0
+	case lianav1.TraverseTruncation_VERTICES:
+		return request.Limit != 0
+	}
+	return false
 }
 
 func printReached(w io.Writer, vertices []*lianav1.ReachedVertex) {

@@ -18,16 +18,16 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 			"--allow-1970 --token x", "traverse",
 			`start:{type:"user" id:"42"} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5 allow1970:true}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5 allow1970:true} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
 			"user:8"},
-		{"query intersect user:42 follow note:7 like:in --limit 5 --until 9us --allow-1970 --page-token p", "sets",
-			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9 allow1970:true}} page_size:5 page_token:"p" op:INTERSECTION`,
+		{"query intersect user:42 follow note:7 like:in --limit 1 --until 9us --allow-1970 --page-token p", "sets",
+			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9 allow1970:true}} page_size:1 page_token:"p" op:INTERSECTION`,
 			"1970-01-01T00:00:01Z"},
 		{"query intersect user:42 follow note:7 note:9 like:in --linearizable", "sets",
 			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} vertices:{types:"note" ids:"7" ids:"9"} type:"like" direction:IN consistency:{level:LINEARIZABLE}`,
 			"note:9"},
-		{"query difference user:1 follow user:1 follow:in --max-edges 7", "sets",
-			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} max_edges:7 op:DIFFERENCE`, "TIME A"},
-		{"query union user:1 follow user:1 follow:in", "sets",
-			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} op:UNION`, "VERTEX"},
+		{"query difference user:1 follow user:1 follow:in --max-edges 7 --limit 1", "sets",
+			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} page_size:1 max_edges:7 op:DIFFERENCE`, "TIME A"},
+		{"query union user:1 follow user:1 follow:in --limit 1", "sets",
+			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} page_size:1 op:UNION`, "VERTEX"},
 	} {
 		out := clitest.MustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
 		f.Mu.Lock()
@@ -40,7 +40,8 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 			t.Errorf("%s shows\n%s", c.line, out)
 		}
 	}
-	clitest.RunJSON(t, new(lianav1.TraverseResponse), "query", "traverse", "user:1", "follow", "--addr", addr)
+	clitest.RunJSON(t, new(lianav1.TraverseResponse), "query", "traverse", "user:1", "follow:5", "--limit", "9",
+		"--addr", addr)
 	page := clitest.RunJSON(t, new(lianav1.CombineListsResponse), "query", "intersect", "user:1", "follow", "note:7",
 		"like:in", "--addr", addr)
 	if page.NextPageToken != "n" || page.Members[0].BTime != nil {
@@ -114,6 +115,12 @@ func TestCountSaysWhenItReachesItsLimit(t *testing.T) {
 		}
 	}
 
-	run("query difference"+lists+" --max-edges 1").Expect(t, 0, "may be too low", "--page-token")
-	n.Want("-o json query difference"+lists+" --max-edges 1", `(?s)"count": *"1".*"limit_reached": *true`)
+	run("query difference"+lists+" --max-edges 1").Expect(t, clitest.ExitPartial, "incomplete", "--page-token")
+	run("-o json query difference"+lists+" --max-edges 1").
+		Prints(t, clitest.ExitPartial, `"count": "1"`, `"limit_reached": true`)
+	run("query difference user:1 follow user:1 follow:in --max-edges 1").Expect(t, clitest.ExitPartial, "incomplete")
+
+	run("query traverse user:1 follow --max-edges 1").Expect(t, clitest.ExitPartial, "raise --max-edges")
+	run("query traverse user:1 follow --limit 1").Expect(t, 0, "raise --limit")
+	run("query traverse user:1 follow:1").Expect(t, 0, "were not followed")
 }

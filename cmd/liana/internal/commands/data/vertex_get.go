@@ -74,6 +74,10 @@ JSON output has only the columns that flags select. docs/api.md describes its fo
 				}
 			}
 
+			err = resolveMetricDates(cmd.Context(), env, vertices, f.sums, &f.window.Since, &f.window.Until)
+			if err != nil {
+				return err
+			}
 			req, err := f.request(vertices)
 			if err != nil {
 				return err
@@ -188,7 +192,8 @@ func logInactiveVertices(ctx context.Context, env *cli.Env, vertices []*lianav1.
 		case job.GetState() == lianav1.VertexState_VERTEX_HIDDEN:
 			env.Logf("%s is hidden, so its edges are not counted", name)
 		case isJobRunning(job):
-			env.Logf("a background job is changing the counts of %[1]s; see \"liana vertex status %[1]s\"", name)
+			env.Logf("a background job is changing the counts of %s; to see it, run: liana vertex status %s",
+				name, cli.ShellVertex(v))
 		}
 	}
 	return nil
