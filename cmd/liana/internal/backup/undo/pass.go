@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -223,7 +224,9 @@ func (p *pass) dropRaced(added []*lostEdge) []*lostEdge {
 
 		for _, j := range p.history.jobsOf(lost.key) {
 			if !j.isRunning() && j.covers(&lost.version) && !p.history.jobs.isUndone(j) {
-				p.reportRace(cli.FormatEdge(lost.named), "liana edge delete")
+				e := lost.named
+				p.reportRace(cli.FormatEdge(e),
+					"liana edge delete", cli.ShellVertex(e.Src), e.Type, cli.ShellVertex(e.Dst))
 				return true
 			}
 		}
@@ -231,10 +234,11 @@ func (p *pass) dropRaced(added []*lostEdge) []*lostEdge {
 	})
 }
 
-func (p *pass) reportRace(name, command string) {
+// reportRace advises a command, whose words are already quoted.
+func (p *pass) reportRace(name string, command ...string) {
 	p.result.Raced++
-	p.opts.Console.Logf("%s was recovered just after another deletion or clear; remove it with `%s %s`",
-		name, command, name)
+	p.opts.Console.Logf("%s was recovered just after another deletion or clear; remove it with `%s`",
+		name, strings.Join(command, " "))
 }
 
 // write adds the edges, except for those whose history is outdated. It counts the edges that it does not return.
@@ -336,7 +340,8 @@ func (p *pass) recoverCounters(ctx context.Context, values []*lostValue) error {
 			p.reject(name, "the sum would be outside the metric's min and max in the schema")
 		case p.history.outlivedDeletion(values[i]):
 			metric := values[i].increment.Counter
-			p.reportRace(cli.FormatVertex(metric.Vertex)+" "+metric.Metric, "liana counter delete")
+			p.reportRace(cli.FormatVertex(metric.Vertex)+" "+metric.Metric,
+				"liana counter delete", cli.ShellVertex(metric.Vertex), metric.Metric)
 		default:
 			p.result.Counters++
 		}
