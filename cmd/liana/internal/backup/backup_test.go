@@ -33,16 +33,17 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	first.Run("schema put " + schema)
-	first.Run("demo --likes 3000")
+	first.Run(clitest.ImportSampleLikes(t, 1, 3000))
 	first.Run("edge add user:5 published note:88888888")
 	first.Run("edge add user:6 favorite note:88888888")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 
 	ctx, stop := context.WithCancel(context.Background())
+	moreLikes := strings.Fields(clitest.ImportSampleLikes(t, 7, 3000) + " --addr " + first.Addr)
 	var writers sync.WaitGroup
 	writers.Go(func() {
 		for ctx.Err() == nil {
-			clitest.Run("--addr", first.Addr, "demo", "--likes", "3000", "--seed", "7")
+			clitest.Run(moreLikes...)
 		}
 	})
 	for range 2 {

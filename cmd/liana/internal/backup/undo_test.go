@@ -52,7 +52,7 @@ func modelKey(src, edgeType, dst string) sinktest.EdgeKey {
 func exportedData(s clitest.Endpoint) sinktest.Data {
 	s.T.Helper()
 	data, name := sinktest.NewData(), func(v *lianav1.Vertex) string { return v.Type + ":" + v.Id }
-	for line := range strings.Lines(s.Retry("export edges --file-format jsonl")) {
+	for line := range strings.Lines(s.Retry("export edges --file-format jsonl --hidden omit")) {
 		e := new(lianav1.Edge)
 		if err := protojson.Unmarshal([]byte(line), e); err != nil {
 			s.T.Fatal(err)

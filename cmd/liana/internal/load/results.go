@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -125,9 +127,16 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 		if !overwrite[i] {
 			continue
 		}
+
+		// The server reports an expired row as unchanged even if there is no edge, which a later row then creates.
+		hasExpired := m.GetExpireAt() != 0 && m.GetExpireAt() <= time.Now().UnixMicro()
+		if hasExpired && hasLaterRow(t.batch, t.existingIndexes[i]) {
+			continue
+		}
+
 		indexes = append(indexes, t.existingIndexes[i])
 		edge := l.order.hash(m.GetSrcId(), m.GetDstId())
-		if updated[edge] { // The earlier update may make the edge expire at once.
+		if hasExpired || updated[edge] { // An update can neither set an expiry in the past, nor follow one.
 			m.Op = lianav1.MutationOp_UPSERT
 		} else {
 			m.Op = lianav1.MutationOp_UPDATE
@@ -141,6 +150,14 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 	t.Existing -= uint64(len(updates.Rejected))
 	t.Rejected = append(t.Rejected, updates.Rejected...)
 	return err
+}
+
+// hasLaterRow reports whether a batch has another mutation of the same edge after the one at index i.
+func hasLaterRow(b *Batch, i int) bool {
+	m := b.Mutations[i]
+	return slices.ContainsFunc(b.Mutations[i+1:], func(later *lianav1.Mutation) bool {
+		return later.SrcId == m.SrcId && later.DstId == m.DstId && later.Type == m.Type && later.DstType == m.DstType
+	})
 }
 
 func allIndexes(n int) []int {

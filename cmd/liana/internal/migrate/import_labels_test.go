@@ -60,6 +60,8 @@ func importModel(edgeType string, keys []string, rows []labeledRow) (want map[st
 	for i, r := range rows {
 		old, exists := edges[keys[i]]
 		switch {
+		case r.expiry == pastExpiry && (edgeType == "first" || edgeType == "react"):
+			continue
 		case edgeType == "rate" && exists: // The newest row wins, then the earliest expiry, then the last label.
 			rank := func(r labeledRow) string { return fmt.Sprint(r.time, 9e9-(r.expiry+5e9-1)%5e9, r.labels) }
 			if rank(r) < rank(old) {
@@ -133,16 +135,15 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 			if edgeType == "react" && len(wantRejected) == 0 {
 				t.Errorf("%s: the input has no reaction that must be rejected", mode)
 			}
-			differsFromOnline := mode == "bulk" && edgeType != "last" && r.Stdout != summaries[edgeType]
+
+			// If an expired row can replace an edge, only a bulk load counts it as created.
+			differsFromOnline := mode == "bulk" && edgeType != "last" && edgeType != "rate" &&
+				r.Stdout != summaries[edgeType]
 			if !strings.HasSuffix(r.Stdout, fmt.Sprintf("rejected %d\n", len(wantRejected))) ||
-				!strings.Contains(r.Stderr, "deleted at once") || differsFromOnline {
+				!strings.Contains(r.Stderr, "expire_at has passed") || differsFromOnline {
 				t.Errorf("%s, %s: got %+v; the online summary is %q", mode, edgeType, r, summaries[edgeType])
 			}
 			summaries[edgeType] = r.Stdout
-		}
-		if mode == "online" {
-			n.Await("watch --start oldest --until-caught-up",
-				`(?s)labels=\["."\] expire_at=2017.* old_labels=\["."\]\s+\d+\s+\d+\s+EXPIRY`)
 		}
 	}
 }
@@ -177,7 +178,8 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 	const all = ",label=l,expire_at=ends"
 	want := map[string]map[string]string{}
 	for edgeType, columns := range map[string]string{"react": all, "rate": all, "view": ",label=l"} {
-		clitest.MustRun(t, args("import", edgeType, columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)
+		progress := filepath.Join(t.TempDir(), "p")
+		clitest.MustRun(t, args("import", edgeType, columns, "--progress-file", progress, "--skip-expired")...)
 		n.Await("edge count note:1 "+edgeType+" --in --linearizable", `\b3\n`)
 		want[edgeType] = liveEdges(n, edgeType)
 		verifyJSON(t, 0, args("verify", edgeType, columns)...)

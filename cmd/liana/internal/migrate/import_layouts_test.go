@@ -72,7 +72,8 @@ func TestChunkedBitmaps(t *testing.T) {
 	s.Run("SETBIT bm:like:post:3:1 0 0", "SETBIT bm:like:post:4:131072 7 1",
 		"SETBIT bm:like:post:4:562949953421312 0 1")
 	likes[2] = fmt.Sprint(1<<32+7, ">4")
-	run("verify", keys, "--full --repair --save-dir "+t.TempDir()).Prints(t, 0, "2 repaired, 0 left", "1 invalid")
+	run("verify", keys, "--full --repair --save-dir "+t.TempDir()).
+		Prints(t, clitest.ExitPartial, "2 repaired, 0 left", "1 invalid")
 	wantEdges(t, addr, "like", likes)
 
 	// In these keys, the chunk number precedes an ID that contains digits. One chunk is so large that the

@@ -113,7 +113,8 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 		return nil
 	})
 	r := clitest.Run(redisArgs(t, "import", s, addr,
-		settings{"set": "likes:{user}=user:like:note", "counter": "views:{note}=note:views"}, "--batch", "500")...)
+		settings{"set": "likes:{user}=user:like:note", "counter": "views:{note}=note:views", "expiring": "keep"},
+		"--batch", "500")...)
 	r.Expect(t, 0, "has restarted")
 	f.Mu.Lock()
 	defer f.Mu.Unlock()

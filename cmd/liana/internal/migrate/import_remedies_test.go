@@ -963,7 +963,9 @@ func testKindsInOneTable(t *testing.T, s *databaseServer) {
 
 	create("foot_1", "UNIQUE (u, n, kind)")
 	source := settings{"table": "foot_1"}
-	clitest.Run(args("import", source)...).Expect(t, 0, "warning: the rows id=1 of", "if the second cancels it")
+	clitest.Run(args("import", source)...).
+		Expect(t, clitest.ExitFailed, "the rows id=1 of", "may still cancel the first", "add duplicates: first")
+	clitest.Run(args("import", source.with(settings{"duplicates": "first"}))...).Expect(t, 0)
 	if got := storedEdges(t, addr, "like"); got != "1>7 3>8" {
 		t.Errorf("got the edges %q, want the favorite articles of users 1 and 3", got)
 	}

@@ -163,7 +163,7 @@ func TestInfiniteExpiryInFileOutlastsTTL(t *testing.T) {
 
 	r := clitest.Run(clitest.ImportArgs(addr, file, "--columns", "src,dst,time,expire_at")...)
 	r.Expect(t, 0)
-	if strings.Contains(r.Stderr, "deleted at once") {
+	if strings.Contains(r.Stderr, "warning") {
 		t.Errorf("the edge has lost its expiry:\n%s", r.Stderr)
 	}
 	wantEdges(t, addr, "like", []string{"1>7@2024-01-01T00:00:00"})

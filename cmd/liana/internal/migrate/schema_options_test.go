@@ -88,9 +88,10 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			before := s.SortedEdges()
 			verifyAll := func(want string) {
 				t.Helper()
-				for _, kind := range []string{"friend", "follow"} {
-					wantOutput(t, 0, "no differences", args("verify", kind)...)
-					wantOutput(t, 0, want, args("verify", kind, "--full", "--repair", "--save-dir", t.TempDir())...)
+				// The self-loop is no valid friendship.
+				for kind, code := range map[string]int{"friend": clitest.ExitPartial, "follow": 0} {
+					wantOutput(t, code, "no differences", args("verify", kind)...)
+					wantOutput(t, code, want, args("verify", kind, "--full", "--repair", "--save-dir", t.TempDir())...)
 				}
 			}
 			verifyAll("no differences")
@@ -108,7 +109,8 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			wantOutput(t, clitest.ExitFaults, "user:3 follow OUT", args("verify", "follow")...)
 			s.Run("edge delete user:1 friend user:3")
 			s.Run("edge add user:9 friend user:8")
-			wantOutput(t, 0, "2 repaired", args("verify", "friend", "--full", "--repair", "--save-dir", t.TempDir())...)
+			wantOutput(t, clitest.ExitPartial, "2 repaired",
+				args("verify", "friend", "--full", "--repair", "--save-dir", t.TempDir())...)
 		})
 	}
 }
@@ -196,12 +198,12 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	s.Run("counter set note:1 views 100")
 	s.Run("vertex hide user:1000001 --wait")
 	s.Run("vertex hide user:1000002 --wait")
-	s.Run("demo --likes 100")
+	s.Run(clitest.ImportSampleLikes(t, 1, 100))
 
 	// An export holds the visible edges, each once, and can be imported.
 	copied := startWithAllOptions(t)
 	for kind, to := range ends {
-		name := clitest.WriteTempFile(t, s.Run("export edges --edge-type "+kind))
+		name := clitest.WriteTempFile(t, s.Run("export edges --hidden omit --edge-type "+kind))
 		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.Addr, "import", "edges", name, "--from", "user",
 			"--edge-type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
 	}

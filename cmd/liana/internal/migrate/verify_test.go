@@ -112,7 +112,7 @@ func TestVerifyRedis(t *testing.T) {
 		t.Errorf("got %+v", v)
 	}
 	out := other.Run("export counters")
-	if strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,,,,\n") {
+	if strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,,,,,\n") {
 		t.Errorf("%d lines of counters", strings.Count(out, "\n"))
 	}
 	node.Run("edge delete user:2 like note:2")

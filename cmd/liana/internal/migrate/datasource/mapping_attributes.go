@@ -155,7 +155,7 @@ func (m *Mapping) Warning(mutation *lianav1.Mutation) string {
 	case m.IsOlderThanTTL(mutation):
 		return "skipped, because the edge is older than the ttl of its type"
 	case HasExpired(&m.def, mutation.Time, mutation.ExpireAt):
-		return "the edge's expire_at has passed, so it is deleted at once"
+		return "the edge's expire_at has passed, so it is not stored"
 	case m.usesDefaultTime():
 		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
 	case byTime && (m.duplicates == "first" || m.duplicates == "last"):

@@ -21,6 +21,8 @@ type batcher struct {
 	skipExpired  bool
 	batchRows    int
 	throttle     load.Throttle
+	// rowsReplace is true if a row replaces the stored edge, because of --duplicates.
+	rowsReplace bool
 
 	// lastRows is the number of rows in the previous batch. The batcher waits for the rate limiter to
 	// allow that many rows before it reads the next batch. Waiting after the read would delay rows
@@ -105,15 +107,19 @@ func (s *batcher) convert(row *datasource.Row, mutation *lianav1.Mutation) error
 	if err := row.Mapping.Apply(mutation, row.Fields); err != nil {
 		return err
 	}
-	if !row.Mapping.IsOlderThanTTL(mutation) {
-		return nil
-	}
-	if !s.skipExpired {
-		return errOlderThanTTL
-	}
 
-	row.Vanished = true
-	row.Warning = row.Mapping.Warning(mutation)
+	def := row.Mapping.Def()
+	mayDelete := s.rowsReplace || def.ConflictWindow > 0
+	switch isTooOld := row.Mapping.IsOlderThanTTL(mutation); {
+	case isTooOld && !s.skipExpired:
+		return errOlderThanTTL
+	case isTooOld:
+		row.Vanished = true
+		row.Warning = row.Mapping.Warning(mutation)
+	case !mayDelete && datasource.HasExpired(def, mutation.Time, mutation.ExpireAt):
+		row.Vanished = true
+		row.Warning = "skipped, because the edge's expire_at has passed"
+	}
 	return nil
 }
 

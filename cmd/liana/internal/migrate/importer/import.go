@@ -172,6 +172,7 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		rows:         rows,
 		stopAtBadRow: r.stopAtBadRow,
 		skipExpired:  opts.SkipExpired,
+		rowsReplace:  r.overwriteRule(opts.Duplicates) != nil,
 		batchRows:    batchRows,
 		throttle:     load.NewThrottle(opts.Rate),
 	}
