@@ -230,7 +230,7 @@ func TestUndoKnowsRequestsDuringJobs(t *testing.T) {
 
 	t.Log("mistakes join and replace real jobs that started before the backup")
 	s.do("vertex delete user:u0%s", keys["script"])
-	s.do("counter incr user:u0 visits 5")
+	s.attempt("counter incr user:u0 visits 5").Expect(t, clitest.ExitFailed, "VERTEX_DELETING")
 	s.do("vertex delete user:u1%s", keys["script"])
 
 	t.Log("real requests join mistakes")
@@ -241,7 +241,7 @@ func TestUndoKnowsRequestsDuringJobs(t *testing.T) {
 
 	t.Log("a mistake is sent twice")
 	s.do("vertex delete user:u3%s", keys["script"])
-	s.do("counter incr user:u3 visits 5")
+	s.attempt("counter incr user:u3 visits 5").Expect(t, clitest.ExitFailed, "VERTEX_DELETING")
 	s.do("vertex delete user:u3%s", keys["script"])
 
 	s.restart(node.DefaultConfig().Storage.JobEdgesPerSecond)
@@ -253,7 +253,6 @@ func TestUndoKnowsRequestsDuringJobs(t *testing.T) {
 		Expect(t, 0, "the deletion of user:u0 at", "the deletion of user:u2 at")
 	s.do("undo clear LOCATION follow --after %d --by-key script --yes", after)
 
-	want["user:u3 visits"] = "105"
 	gone := regexp.MustCompile(`u0|u2|^user:u1 follow|^user:u4 follow user:[ux]`)
 	maps.DeleteFunc(want, func(name, _ string) bool { return gone.MatchString(name) })
 	s.wantData(want)
