@@ -126,7 +126,8 @@ type PutSchemaRequest struct {
 	Yaml string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
 	// Validate the schema and report the changes without applying them.
 	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// Allow dropping types and metrics that may have data.
+	// Allow dropping types and metrics that may have data, and changing a rule that does not apply to
+	// their stored data, such as a ttl.
 	Confirm bool `protobuf:"varint,3,opt,name=confirm,proto3" json:"confirm,omitempty"`
 	// If not 0, reject the change unless the current schema has this version.
 	IfVersion     uint64 `protobuf:"varint,4,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
@@ -203,7 +204,7 @@ type PutSchemaResponse struct {
 	// After a dry run, the reason why the change needs confirm. It is empty if there is none.
 	ConfirmationReason string `protobuf:"bytes,4,opt,name=confirmation_reason,json=confirmationReason,proto3" json:"confirmation_reason,omitempty"`
 	// True if the schema is stored, but some shard has not confirmed that it uses it. That shard may
-	// still apply the previous names and limits. Repeat the call to check again.
+	// still apply the previous names and limits. The cluster finishes the change by itself.
 	Pending bool `protobuf:"varint,5,opt,name=pending,proto3" json:"pending,omitempty"`
 	// Describes the parts of the schema that are valid, but often a mistake.
 	Warnings      []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
@@ -1418,8 +1419,8 @@ func (x *ShardStatus) GetHealth() string {
 	return ""
 }
 
-// The progress of computing a new derived counter from existing edges. The counter is incomplete
-// until the backfill has finished on all shards.
+// The progress of computing a new derived counter from existing edges. Reads of the counter fail
+// with COUNTER_NOT_READY until the backfill has finished on all shards.
 type Backfill struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	VertexType string                 `protobuf:"bytes,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`

@@ -52,7 +52,8 @@ type AdminClient interface {
 	ExportEdges(ctx context.Context, in *ExportEdgesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportEdgesResponse], error)
 	// Streams all counters from a snapshot taken after the call starts.
 	//
-	// Derived counters are updated asynchronously and may not reflect the most recent edges.
+	// Derived counters are updated asynchronously and may not reflect the most recent edges. Those
+	// that Graph.ListJobs lists as backfills are omitted.
 	ExportCounters(ctx context.Context, in *ExportCountersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportCountersResponse], error)
 	// Streams the edge counts and metrics of the vertices of one type, from a snapshot taken after the
 	// call starts. It omits the vertices whose values are all 0.
@@ -222,7 +223,8 @@ type AdminServer interface {
 	ExportEdges(*ExportEdgesRequest, grpc.ServerStreamingServer[ExportEdgesResponse]) error
 	// Streams all counters from a snapshot taken after the call starts.
 	//
-	// Derived counters are updated asynchronously and may not reflect the most recent edges.
+	// Derived counters are updated asynchronously and may not reflect the most recent edges. Those
+	// that Graph.ListJobs lists as backfills are omitted.
 	ExportCounters(*ExportCountersRequest, grpc.ServerStreamingServer[ExportCountersResponse]) error
 	// Streams the edge counts and metrics of the vertices of one type, from a snapshot taken after the
 	// call starts. It omits the vertices whose values are all 0.
