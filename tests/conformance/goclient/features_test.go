@@ -89,9 +89,13 @@ func testClearAndExpire(t *testing.T, c *client.Client) {
 		return e
 	}
 	expired, old := edge("12", 1.3e9), user.Out("reaction")
-	expired.ExpireAt, old.Until = expired.Time.Add(time.Second), time.Unix(1.2e9, 0)
-	for _, e := range []client.Edge{edge("10", 1.1e9), edge("11", 1.2e9), expired} {
+	old.Until = time.Unix(1.2e9, 0)
+	for _, e := range []client.Edge{edge("10", 1.1e9), edge("11", 1.2e9)} {
 		must(c.AddEdge(ctx, e))
+	}
+	for created := false; !created; { // On a busy machine, the edge can expire before the write is applied.
+		expired.ExpireAt = time.Now().Add(200 * time.Millisecond)
+		created = must(c.AddEdge(ctx, expired)).Changed
 	}
 	must(c.ClearEdges(ctx, old))
 	want(t, "<nil> false", c.WaitForClear(ctx, old), must(c.GetVertexJob(ctx, user)).Running())
