@@ -146,7 +146,7 @@ func (s *Schema) WithoutPendingMetrics() *Schema {
 // Confirmed returns the successor of s in which no periods are pending. All shards must have adopted s by the given
 // time, which is in Unix microseconds. If the metrics had no values after that, their periods lack nothing.
 func (s *Schema) Confirmed(now int64, hasValues bool) *Schema {
-	return s.withPeriods(func(ps *Periods) {
+	return s.withPeriods(func(_ *MetricDef, ps *Periods) {
 		if hasValues {
 			ps.Since = ps.firstComplete(now)
 		}
@@ -155,17 +155,24 @@ func (s *Schema) Confirmed(now int64, hasValues bool) *Schema {
 }
 
 // WithoutExpiredPeriods returns the schema for a cluster whose time is set back from wrong to now, which are in Unix
-// microseconds. It excludes the periods that have expired early, and is s if there are none.
+// microseconds. It excludes the periods that have expired early. It also excludes all periods up to the wrong time,
+// because increments may have been counted in a later period than their own. The result is s if it excludes none.
 func (s *Schema) WithoutExpiredPeriods(wrong, now int64) *Schema {
-	return s.withPeriods(func(ps *Periods) {
+	return s.withPeriods(func(m *MetricDef, ps *Periods) {
 		if intact := min(ps.Stored(wrong).Since, ps.Next(ps.PeriodOf(now))); intact > ps.First(now) {
 			ps.Since = intact
+		}
+
+		// An edge counts in the period of its own time, right or wrong. A sum of a metric inherits its Since.
+		isInLaterPeriod := wrong > now+maxClockAhead && ps.PeriodOf(wrong) > ps.PeriodOf(now)
+		if isInLaterPeriod && !m.Derived {
+			ps.Since = max(ps.Since, ps.Next(ps.PeriodOf(wrong)))
 		}
 	})
 }
 
 // withPeriods returns the successor of s in which edit has changed the periods of each metric, or s if it changes none.
-func (s *Schema) withPeriods(edit func(*Periods)) *Schema {
+func (s *Schema) withPeriods(edit func(*MetricDef, *Periods)) *Schema {
 	doc := s.doc()
 	for i, v := range s.vertices {
 		for j, m := range v.Metrics {
@@ -174,7 +181,7 @@ func (s *Schema) withPeriods(edit func(*Periods)) *Schema {
 			}
 
 			edited := *m.Periods
-			edit(&edited)
+			edit(m, &edited)
 			if edited != *m.Periods {
 				doc.Vertices[i].Metrics[j].Periods = edited.doc()
 				doc.Version = s.Version + 1

@@ -42,9 +42,6 @@ type Score struct {
 	Penalty int64
 }
 
-// ScoreOf returns the score of one value.
-func ScoreOf(value int64) Score { return Score{Sum: value, Penalty: -min(value, 0)} }
-
 // Plus returns the score of the edges of both s and other.
 func (s Score) Plus(other Score) Score { return Score{s.Sum + other.Sum, s.Penalty + other.Penalty} }
 

@@ -23,7 +23,8 @@ Retries are still applied only once. If the time moves forward, everything that 
 const resetClockLimits = `Setting the time back cannot repair these:
   - Edges and counters that have expired early are gone. Restore them from a backup.
   - Periods of metrics that have expired early are gone too, so their windows are rejected.
-  - Increments that were counted in a period of the future remain in it.
+  - Increments that were counted in a period of the future remain in it. The windows of a metric
+    are therefore rejected until the wrong time has passed, unless you lower its periods.since.
   - Edges and expiry times that were assigned a time in the future keep it. Write them again.
   - The change log gets a gap. Resume the sink, and take a new backup in a new location.`
 

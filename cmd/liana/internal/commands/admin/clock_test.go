@@ -46,11 +46,12 @@ func TestResetClock(t *testing.T) {
 
 func TestResetClockExcludesExpiredPeriods(t *testing.T) {
 	t.Parallel()
-	schema := clitest.WriteTempFile(t, `
+	const text = `
 vertices:
   - {name: note, metrics: [{name: views, periods: {step: 1d, keep: 30d}}]}
   - {name: user, metrics: [{name: likes, derived: {sum: like, over: wrote}, periods: {step: 1d, keep: 30d}}]}
-edges: [{name: like, from: user, to: note}, {name: wrote, from: user, to: note}]`)
+edges: [{name: like, from: user, to: note}, {name: wrote, from: user, to: note}]`
+	schema := clitest.WriteTempFile(t, text)
 
 	var offset atomic.Int64
 	offset.Store(int64(20 * 24 * time.Hour))
@@ -64,12 +65,14 @@ edges: [{name: like, from: user, to: note}, {name: wrote, from: user, to: note}]
 	})
 	n.Want("counter incr note:1 views 3 --time -15d", `\b3\b`)
 	n.Want("counter incr note:1 views 4 --time -5d", `\b7\b`)
+	n.Want("counter incr note:1 views 100", `\b107\b`)
 
 	offset.Store(0)
 	n.Want("cluster reset-clock", "set back the logs")
 	wantWindows := func() {
 		t.Helper()
-		n.Want("counter get note:1 views --since -9d", `\b4\b`)
+		n.Want("counter get note:1 views --since -9d", "error:.*no complete periods")
+		n.Want("counter get user:1 likes --since -9d", `\b0\b`)
 		n.Want("counter get note:1 views --since -16d", "error:.*no complete periods")
 		n.Want("counter get user:1 likes --since -16d", "error:.*no complete periods")
 	}
@@ -78,4 +81,10 @@ edges: [{name: like, from: user, to: note}, {name: wrote, from: user, to: note}]
 	// The original file has no since, and must not bring the periods back.
 	n.Want("schema put "+schema, "")
 	wantWindows()
+
+	// An operator can accept that the windows lack the views of the future.
+	since := time.Now().AddDate(0, 0, -10).UTC().Format(time.DateOnly)
+	vouched := strings.Replace(text, "keep: 30d", "keep: 30d, since: "+since, 1)
+	n.Want("schema put --yes "+clitest.WriteTempFile(t, vouched), "")
+	n.Want("counter get note:1 views --since -9d", `\b4\b`)
 }
