@@ -965,7 +965,8 @@ func testKindsInOneTable(t *testing.T, s *databaseServer) {
 	source := settings{"table": "foot_1"}
 	clitest.Run(args("import", source)...).
 		Expect(t, clitest.ExitFailed, "the rows id=1 of", "may still cancel the first", "add duplicates: first")
-	clitest.Run(args("import", source.with(settings{"duplicates": "first"}))...).Expect(t, 0)
+	source["duplicates"] = "first"
+	clitest.Run(args("import", source)...).Expect(t, 0)
 	if got := storedEdges(t, addr, "like"); got != "1>7 3>8" {
 		t.Errorf("got the edges %q, want the favorite articles of users 1 and 3", got)
 	}
@@ -976,7 +977,7 @@ func testKindsInOneTable(t *testing.T, s *databaseServer) {
 	create("foot_2", "UNIQUE (u, n, kind)")
 	s.exec("root", "shop", "UPDATE foot_2 SET u = u + 10")
 	shards := settings{"table": "foot_*", "tables": 2}
-	clitest.Run(args("import", shards, "--dry-run")...).Expect(t, 0)
+	clitest.Run(args("import", shards, "--dry-run")...).Expect(t, clitest.ExitFailed, "different kinds")
 	s.exec("root", "shop", "INSERT INTO foot_2 VALUES (6, 3, 8, 1, 0, 6)")
 	clitest.Run(args("import", shards, "--dry-run")...).Expect(t, clitest.ExitFailed, "foot_1 and id=6 of")
 }

@@ -217,7 +217,7 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 	if r.Stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.Stderr, "member ") != 13 {
 		t.Errorf("got %s%s", r.Stdout, r.Stderr)
 	}
-	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.Addr, keys, "--full")...)
+	wantOutput(t, clitest.ExitPartial, "no differences", redisArgs(t, "verify", s, node.Addr, keys, "--full")...)
 }
 
 func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {

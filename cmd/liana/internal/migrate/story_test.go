@@ -251,7 +251,7 @@ const (
 )
 
 func (s *story) repair() {
-	out, err := s.try(storyRepair)
+	out, err := s.try(storyRepair, "--yes")
 	if strings.Contains(out, "add --trust-source") { // The tables are small, and the application is busy.
 		out, err = s.try(storyRepair, "--trust-source")
 	}
