@@ -253,7 +253,7 @@ const (
 func (s *story) repair() {
 	out, err := s.try(storyRepair, "--yes")
 	if strings.Contains(out, "add --trust-source") { // The tables are small, and the application is busy.
-		out, err = s.try(storyRepair, "--trust-source")
+		out, err = s.try(storyRepair, "--yes", "--trust-source")
 	}
 	if err != nil {
 		s.Fatalf("the repair failed: %v\n%s", err, out)
@@ -280,7 +280,7 @@ func (s *story) run(actionsPerSecond int) {
 	s.step("finish", func() { s.must("migrate finish migration.yaml") })
 	app.setMode(lianaMode)
 	s.step("first sync of the counts", func() { s.syncCounts() })
-	if out, err := s.try(storyRepair, "--trust-source"); err == nil || !strings.Contains(out, finishedMessage) {
+	if out, err := s.try(storyRepair, "--yes", "--trust-source"); err == nil || !strings.Contains(out, finishedMessage) {
 		s.Errorf("a repair from the frozen tables ended with %v, want a refusal:\n%s", err, out)
 	}
 
