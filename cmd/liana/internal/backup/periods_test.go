@@ -141,9 +141,14 @@ func TestUndoDropRecoversPeriods(t *testing.T) {
 		}
 		if addedAgain {
 			putSchema(t, n, strings.ReplaceAll(periodSchema, westDays, hours))
-			r := undoDrop("--dry-run")
-			r.Expect(t, 0, "note.views has other periods than before the drop")
-			r.Prints(t, 0, "0 edges and 1 counter", "2 of a period that the metric no longer keeps")
+			r := undoDrop("--yes")
+			r.Expect(t, clitest.ExitFailed, "note.views has other periods than before the drop")
+
+			_, since, _ := strings.Cut(r.Stderr, "set its periods.since to ")
+			since, _, _ = strings.Cut(since, " ")
+			withSince := strings.Replace(hours, "}", ", since: '"+since+"'}", 1)
+			putSchema(t, n, strings.ReplaceAll(periodSchema, westDays, withSince))
+			undoDrop("--dry-run").Prints(t, 0, "0 edges and 1 counter", "2 of a period that the metric no longer keeps")
 			continue
 		}
 

@@ -249,7 +249,7 @@ func TestBackupServiceOutlivesCluster(t *testing.T) {
 	s.Want("cluster init", "was created")
 	s.Await("status", "backups +recoverable") // The range must start before the like.
 	beforeMistake := like(1)
-	s.Run("demo --likes 100") // The service's positions get ahead of those of the restored cluster.
+	s.Run(clitest.ImportSampleLikes(t, 1, 100)) // The service's positions get ahead of those of the restored cluster.
 	like(2)
 
 	replaceWithEmptyNode(s)

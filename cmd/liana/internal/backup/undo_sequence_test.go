@@ -77,7 +77,7 @@ func (s *undoSite) data() map[string]string {
 	data := map[string]string{}
 	name := func(v *lianav1.Vertex) string { return v.GetType() + ":" + v.GetId() }
 
-	for line := range strings.Lines(s.do("export edges --file-format jsonl")) {
+	for line := range strings.Lines(s.do("export edges --file-format jsonl --hidden omit")) {
 		e := new(lianav1.Edge)
 		if err := protojson.Unmarshal([]byte(line), e); err != nil {
 			s.T.Fatal(err)

@@ -5,16 +5,15 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
-	"unicode"
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/catalog"
+	"github.com/lianadb/liana/server/shellword"
 )
 
 // RestoreRemedy is the advice for data that cannot be recovered.
@@ -35,10 +34,7 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 			"to rebuild it from the other nodes, move %s away, start the node again with `--join %s` "+
 			"and without --shards, then run `liana cluster remove-node %s`", dir.Path(), strings.Join(peers, ","), id)
 	} else if LogRecoverable(err) && !SharesShards(last, id) {
-		path := dir.Path()
-		if strings.ContainsFunc(path, unicode.IsSpace) {
-			path = strconv.Quote(path)
-		}
+		path := shellword.Quote(dir.Path())
 		remedy = fmt.Sprintf(
 			"no other replica is known: run `lianad recover log --data-dir %s` to see what can be recovered", path)
 	}

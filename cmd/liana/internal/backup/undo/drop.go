@@ -110,7 +110,7 @@ func (u *Undo) prepareDrop(ctx context.Context) (err error) {
 	}
 	u.followRedeclaredTypes()
 	u.warnOfLostPeriods()
-	return nil
+	return u.checkRedeclaredPeriods()
 }
 
 // followRedeclaredTypes makes the history follow the live edge types that replace dropped ones.
@@ -301,8 +301,11 @@ func (u *Undo) warnOfLostPeriods() {
 	for _, risk := range u.incident.schema.RisksToPeriods(u.old) {
 		u.opts.Console.Logf("warning: undo cannot reverse this part of the schema change: %s", risk)
 	}
+}
 
-	// A metric that a user has declared again may promise periods that the dropped one did not have.
+// checkRedeclaredPeriods returns an error if a user has declared a dropped metric again, and it answers windows for
+// which the undo has only the total.
+func (u *Undo) checkRedeclaredPeriods() error {
 	for _, v := range u.old.VertexTypes() {
 		liveType, _ := u.live.VertexType(u.vertexTypeName(v.ID))
 		for _, old := range v.Metrics {
@@ -311,11 +314,16 @@ func (u *Undo) warnOfLostPeriods() {
 				continue
 			}
 
-			first := def.Periods.First(time.Now().UnixMicro())
-			if !def.Periods.Continues(old.Periods) || first < old.Periods.First(u.incident.start) {
-				u.opts.Console.Logf("warning: metric %s.%s has other periods than before the drop, so a window that "+
-					"starts before the drop may be too small; set its periods.since to refuse those", v.Name, def.Name)
+			complete := def.Periods.Next(def.Periods.PeriodOf(u.incident.end))
+			if def.Periods.Continues(old.Periods) {
+				complete = old.Periods.First(u.incident.start)
+			}
+			if def.Periods.First(time.Now().UnixMicro()) < complete {
+				return fmt.Errorf("metric %s.%s has other periods than before the drop, so a window that starts "+
+					"before %v would omit recovered values; set its periods.since to %[3]v in the schema",
+					v.Name, def.Name, complete)
 			}
 		}
 	}
+	return nil
 }

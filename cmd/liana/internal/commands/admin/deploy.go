@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/commands/admin/deploy"
+	"github.com/lianadb/liana/server/shellword"
 )
 
 // NewDeployCommand returns the command "liana deploy".
@@ -125,7 +126,7 @@ func printDeployment(env *cli.Env, dir string, s deploy.Settings, installFlags s
 	return env.Out.Value(result, func(w io.Writer) {
 		fmt.Fprintf(w, "nodes\t%s\n", strings.Join(s.Hosts, ", "))
 		fmt.Fprintf(w, "backups\t%s, from %s\n", s.BackupLocation, s.BackupHost)
-		fmt.Fprintf(w, "next\tliana deploy install %s%s\n", dir, installFlags)
+		fmt.Fprintf(w, "next\tliana deploy install %s%s\n", shellword.Quote(dir), installFlags)
 	})
 }
 
@@ -176,7 +177,8 @@ and run "sh install.sh" as root. It restarts the node at once if its files chang
 				next := "liana status"
 				if result.AwaitsInit {
 					fmt.Fprintln(w, "cluster\tnone: the nodes are empty, and serve nothing")
-					next = "liana restore " + d.Settings().BackupLocation + "   # or, without data: liana cluster init"
+					next = "liana restore " + shellword.Quote(d.Settings().BackupLocation) +
+						"   # or, without data: liana cluster init"
 				}
 				fmt.Fprintf(w, "next\tsource %s && %s\n", filepath.Join(args[0], "env"), next)
 			})
@@ -275,7 +277,8 @@ a time. Clients keep working, but trust the old certificates too until they get 
 				return err
 			}
 
-			env.Logf("the nodes keep their old certificates until you run: liana deploy install %s", args[0])
+			env.Logf("the nodes keep their old certificates until you run: liana deploy install %s",
+				shellword.Quote(args[0]))
 			return printCertificates(env, issued...)
 		},
 	}

@@ -1,10 +1,6 @@
 package datasource
 
-import (
-	"strings"
-
-	"github.com/lianadb/liana/server/shellword"
-)
+import "strings"
 
 // optionSyntax is the way in which the user writes the options of a source. Messages about any kind of source need it.
 type optionSyntax int
@@ -47,6 +43,3 @@ func (s optionSyntax) enable(option string) string {
 	}
 	return s.name(option)
 }
-
-// ShellWord quotes text for a POSIX shell, unless it needs no quotes.
-func ShellWord(text string) string { return shellword.Quote(text) }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/shellword"
 )
 
 // A repair runs beside an application that writes each edge to the source, and then to Liana. Such a write can fall
@@ -159,7 +159,7 @@ func (v *verifier) saveReplaced(mismatches []mismatch) error {
 		v.report.Saved = path
 
 		v.console.Logf("saving the edges that the repair deletes or overwrites; to bring them back, run:\n"+
-			"  liana import edges %s --addr %s --duplicates last", datasource.ShellWord(path), v.target.Addr)
+			"  liana import edges %s --addr %s --duplicates last", shellword.Quote(path), shellword.Quote(v.target.Addr))
 		if slices.ContainsFunc(v.types, func(t comparedType) bool { return t.def.ConflictWindow > 0 }) {
 			v.console.Logf("if their type resolves conflicts by time, write them again with newer times instead")
 		}
