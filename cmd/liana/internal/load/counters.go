@@ -112,8 +112,8 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 	return nil
 }
 
-// confirmChange records whether row overwrites Liana's counter, and if so calls Confirm. A counter that is 0 has nothing
-// to lose.
+// confirmChange records whether row overwrites Liana's counter, and if so calls Confirm. A counter that is 0 has
+// nothing to lose.
 func (c *CounterSync) confirmChange(ctx context.Context, row *CounterRow, current *lianav1.Counter) error {
 	row.overwrites = current.GetValue() != 0
 	if c.Confirm == nil || !row.overwrites {

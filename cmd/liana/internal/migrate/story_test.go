@@ -280,7 +280,8 @@ func (s *story) run(actionsPerSecond int) {
 	s.step("finish", func() { s.must("migrate finish migration.yaml") })
 	app.setMode(lianaMode)
 	s.step("first sync of the counts", func() { s.syncCounts() })
-	if out, err := s.try(storyRepair, "--yes", "--trust-source"); err == nil || !strings.Contains(out, finishedMessage) {
+	out, err := s.try(storyRepair, "--yes", "--trust-source")
+	if err == nil || !strings.Contains(out, finishedMessage) {
 		s.Errorf("a repair from the frozen tables ended with %v, want a refusal:\n%s", err, out)
 	}
 
