@@ -174,7 +174,7 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 			"as in metric:views=view_count")
 	run("import", settings{"columns": "vertex_id=author,metric:views=viewnum"}, "").
 		Expect(t, clitest.ExitFailed, "have the same author")
-	run("verify", columns, "").Expect(t, clitest.ExitUsage, "--full")
+	run("verify", columns, "").Prints(t, clitest.ExitFaults, "501 counters: 500 differences")
 	run("import", columns, "--dry-run --add a").Prints(t, 0, "note:1 views += 8589934592", "note:1 shares += 1")
 	counterValues{}.check(t, "before the import", clitest.MustRun(t, "export", "counters", "--addr", addr))
 
