@@ -283,7 +283,8 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 		return err
 	}
 
-	err := s.runCLI(rng, "migrate", "verify", file, "--full", "--repair", "--trust-source", "--yes")
+	// The clients reuse the vertices that they have deleted.
+	err := s.runCLI(rng, "migrate", "verify", file, "--full", "--repair", "--trust-source", "--restore-erased", "--yes")
 	for c, ms := range changes {
 		c.recordToolWrites(ms)
 	}
