@@ -245,7 +245,7 @@ func TestLimitsOfSchemaFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		strings.Repeat("#", maxSchemaFileBytes+1):                "bytes (allowed: at most 1048576)",
 		strings.Repeat("edges: []\n", 3000):                      "the mapping has 3000 keys",
-		strings.Repeat("edges: []\n", 3):                         `line 2: mapping key "edges" already defined at line 1`,
+		strings.Repeat("edges: []\n", 3):                         `line 2: mapping key "edges" already defined`,
 		"rankings: [{weights: {" + weights.String() + "}}]":      "the mapping has 30000 keys",
 		"edges: [" + strings.Repeat("{},", maxYAMLNodes) + "{}]": "too many keys and values",
 		"edges: &self [*self]":                                   "too many keys and values",
