@@ -346,6 +346,8 @@ type defaultSchemaShards struct{ Shards }
 
 func (defaultSchemaShards) Schema() *graph.Schema { return graph.DefaultSchema() }
 
+func (defaultSchemaShards) ObserveFeatureLevel(uint32) {}
+
 func TestEditSchemaWaitsForInitialMap(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
 		m, schema := &schemaManager{
