@@ -15,8 +15,8 @@ const (
 	// freeInboxBytes is what a connection may buffer without a charge. It exceeds a frame of multiplexed calls.
 	freeInboxBytes = 64 << 10
 
-	// A connection whose inbox does not fit is not read for up to inboxPatience, and is then closed.
-	inboxPatience     = 2 * time.Second
+	// A connection whose inbox does not fit is not read for up to inboxTimeout, and is then closed.
+	inboxTimeout      = 2 * time.Second
 	inboxPollInterval = 10 * time.Millisecond
 )
 
@@ -96,7 +96,7 @@ func (in *inbox) unchargedLocked() int64 { return max(in.bytes-freeInboxBytes, 0
 // charge extends the charge of the inbox to all its bytes. If they do not fit, it gives the calls time to consume
 // them. It reports whether it has succeeded.
 func (in *inbox) charge(ctx context.Context, share capacity.Share) bool {
-	for deadline := time.Now().Add(inboxPatience); !in.tryCharge(share); {
+	for deadline := time.Now().Add(inboxTimeout); !in.tryCharge(share); {
 		if time.Now().After(deadline) || wait.Sleep(ctx, inboxPollInterval) != nil {
 			return false
 		}
