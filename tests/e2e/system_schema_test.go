@@ -386,6 +386,9 @@ func (s *systemRun) putSchema(rng *rand.Rand, confirm bool) error {
 		if resp.GetPending() {
 			err = fmt.Errorf("%w: a shard has not confirmed the schema", errTransient)
 		}
+		if hasReason(err, "CONFIRMATION_REQUIRED") && strings.Contains(err.Error(), "not all stored values") {
+			err = fmt.Errorf("%w: a fault has interrupted the search for large values", errTransient)
+		}
 		if err != nil {
 			return err
 		}
