@@ -46,7 +46,7 @@ func (s *systemRun) undoDeletion(rng *rand.Rand) error {
 	if err := c.incrementCounters(shuffledCopy(rng, counters)[:rng.Intn(len(counters))]); err != nil {
 		return err
 	}
-	if err := s.runCLI(rng, "undo", "vertex", location, "note:"+v.publicID(), "--yes"); err != nil {
+	if err := s.runCLI(rng, "undo", "vertex", location, "note:"+v.publicID(), "--yes", "--unhide"); err != nil {
 		return err
 	}
 

@@ -95,6 +95,9 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
 	}
+	if kind == undo.DeletedVertex || kind == undo.DroppedType {
+		flags.BoolVar(&f.Unhide, "unhide", false, "recover the vertices that were hidden too, as visible ones")
+	}
 
 	cmdutil.AddYesFlag(cmd, env)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the preview and change nothing")

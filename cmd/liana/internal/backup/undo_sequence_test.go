@@ -645,7 +645,7 @@ func (w *undoWorld) write() {
 func (w *undoWorld) runJob() {
 	user := w.user()
 	op := &operation{
-		selector:    "vertex LOCATION",
+		selector:    "vertex LOCATION --unhide",
 		key:         []string{"script", "script", "script", "privacy"}[w.rng.IntN(4)],
 		unreachable: !w.hasBackup,
 	}

@@ -575,8 +575,8 @@ func TestUndoOfHiddenVertex(t *testing.T) {
 	s.Run("vertex hide user:star --wait")
 	m.deleteStar()
 	m.write(30)
-	m.recover("vertex " + location + " user:star")
-	m.recover("vertex " + location + " user:star")
+	m.recover("vertex " + location + " user:star --unhide")
+	m.recover("vertex " + location + " user:star --unhide")
 }
 
 func TestUndoRejectsAmbiguousTimes(t *testing.T) {

@@ -33,6 +33,9 @@ type job struct {
 	// started before the backup.
 	startPosition, endPosition graph.Position
 
+	// before is the state of the vertex before the job. It is nil if the vertex has had no change since the backup.
+	before *graph.VertexState
+
 	// joined is true if the request found a running job of the same kind. The two then end together.
 	joined bool
 	// empty is true if the job found nothing to delete, or joined another one.
@@ -60,6 +63,8 @@ type jobSet struct {
 	base *base
 	// byVertex holds the jobs in order. It also has an entry for a vertex with only other kinds of jobs.
 	byVertex map[graph.Vertex][]*job
+	// states holds the state that the last change has left each vertex in.
+	states map[graph.Vertex]graph.VertexState
 	// ledger holds the commit time of each receipt of ledgerKey.
 	ledger map[string]int64
 	// applied holds the position of the last change in each slot, because the history is read twice.
@@ -67,7 +72,12 @@ type jobSet struct {
 }
 
 func newJobSet(b *base) *jobSet {
-	return &jobSet{base: b, byVertex: map[graph.Vertex][]*job{}, ledger: map[string]int64{}}
+	return &jobSet{
+		base:     b,
+		byVertex: map[graph.Vertex][]*job{},
+		states:   map[graph.Vertex]graph.VertexState{},
+		ledger:   map[string]int64{},
+	}
 }
 
 // isUndone reports whether this undo or another one has selected j.
@@ -104,6 +114,9 @@ func (s *jobSet) applyJob(ctx context.Context, c *restore.Change) error {
 		}
 	}
 
+	before, hasChanged := s.states[v]
+	s.states[v] = c.Job.State
+
 	// A vertex has one job at a time, so any change ends the running one, unless it continues or joins that.
 	joined := false
 	for _, j := range s.byVertex[v] {
@@ -128,8 +141,24 @@ func (s *jobSet) applyJob(ctx context.Context, c *restore.Change) error {
 	if j := s.add(c.Job, c.CommitTime, c.Position); j != nil {
 		j.joined = joined
 		j.empty = joined || j.Total == 0
+		if hasChanged {
+			j.before = &before
+		}
 	}
 	return nil
+}
+
+// stateBefore returns the state that the vertex of j had when j started.
+func (s *jobSet) stateBefore(ctx context.Context, j *job) (graph.VertexState, error) {
+	if j.before != nil {
+		return *j.before, nil
+	}
+
+	stored, err := s.base.rows.Job(ctx, j.Vertex)
+	if err != nil {
+		return 0, &backupError{s.base.Name, err}
+	}
+	return stored.State, nil
 }
 
 // addEarlier adds the job that was running at the time of the backup, if there was one. first is the first change

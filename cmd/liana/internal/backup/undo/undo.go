@@ -68,6 +68,8 @@ type Options struct {
 	// A further call may discard the previous result.
 	Unpack func(m *backup.Manifest, rollForward func(*restore.Archive) error) (*restore.Archive, error)
 
+	// Unhide allows recovering the vertices that were hidden when they were lost. They come back visible.
+	Unhide bool
 	// Examples limits Skipped.Examples.
 	Examples int
 }
@@ -169,9 +171,12 @@ func (u *Undo) prepare(ctx context.Context, target *Target) (err error) {
 		return err
 	}
 	if target.Kind == DroppedType {
-		return nil
+		return u.checkHiddenEdges(ctx)
 	}
 
+	if err := u.checkHiddenVertices(ctx); err != nil {
+		return err
+	}
 	if err := u.reportConflicts(ctx); err != nil {
 		return err
 	}
