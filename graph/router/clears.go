@@ -31,8 +31,9 @@ func (r *Router) awaitClears(ctx context.Context, reqs []graph.JobRequest, resul
 }
 
 // compareWithClears refines the DstState of each mutation whose destination has the state graph.VertexClearing. That
-// state says neither which edges the job clears nor which times, so the destination's leader is asked about both.
-func (r *Router) compareWithClears(ctx context.Context, s *graph.Schema, ms []graph.Mutation) {
+// state says neither which edges the job clears nor which times, so the destination's leader is asked about both. It
+// returns an error if that leader cannot be reached.
+func (r *Router) compareWithClears(ctx context.Context, s *graph.Schema, ms []graph.Mutation) error {
 	var indexes []int
 	for i := range ms {
 		if ms[i].DstState == graph.VertexClearing {
@@ -53,11 +54,18 @@ func (r *Router) compareWithClears(ctx context.Context, s *graph.Schema, ms []gr
 			questions = append(questions, anyTime, ownTime)
 		}
 
-		// The vertex is known to have a clear. Without an answer, that is assumed to cover the write.
 		answers, err := r.getVertexJobs(ctx, questions)
-		mayCover := func(question int) bool {
-			return err != nil || answers[question].Err != nil || answers[question].Job.Clearing
+		if err != nil {
+			return err
 		}
+		for _, answer := range answers {
+			if graph.CanRetryRead(answer.Err) {
+				return answer.Err
+			}
+		}
+
+		// A leader that fails in another way must not fail the unrelated mutations of the batch.
+		mayCover := func(question int) bool { return answers[question].Err != nil || answers[question].Job.Clearing }
 
 		for j, i := range part {
 			switch {
@@ -68,4 +76,12 @@ func (r *Router) compareWithClears(ctx context.Context, s *graph.Schema, ms []gr
 			}
 		}
 	}
+	return nil
+}
+
+// mayBeClearing reports whether the last that this node has learned of v suggests a clear of its incoming edges.
+// Without a replica, the node knows only that v has a job or is hidden.
+func (r *Router) mayBeClearing(v graph.Vertex) bool {
+	return r.cfg.Local.LocalVertexState(v) == graph.VertexClearing ||
+		r.marks.wasMarked(r.meta.ShardOf(graph.SlotOf(v)), v)
 }

@@ -45,6 +45,12 @@ func (m *markLeases) extend(shard uint32) {
 	m.grant(shard, filter, m.now())
 }
 
+// wasMarked reports whether the last filter of a shard may contain v, even if its lease has ended.
+func (m *markLeases) wasMarked(shard uint32, v graph.Vertex) bool {
+	granted := m.byShard[shard].granted.Load()
+	return granted != nil && granted.filter.MayContain(v)
+}
+
 // endsSoon reports whether a query of the shard should also request its marks.
 func (m *markLeases) endsSoon(shard uint32, now time.Duration) bool {
 	granted := m.byShard[shard].granted.Load()

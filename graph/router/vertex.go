@@ -114,7 +114,7 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 // vertices on other shards. Rejecting the mutation is still left to that shard, because only it
 // knows whether the mutation is a retry or the edge already exists. The check can miss a job that has
 // just started, and is skipped if the destination's shard is unreachable. That shard then hides or
-// deletes the edge on arrival.
+// deletes the edge on arrival. If this node knows of a possible clear there, it returns an error instead.
 func (r *Router) withDestinationStates(
 	ctx context.Context, s *graph.Schema, ms []graph.Mutation,
 ) ([]graph.Mutation, error) {
@@ -140,7 +140,9 @@ func (r *Router) withDestinationStates(
 	for i := range ms {
 		ms[i].DstState = states[destination(s, &ms[i])]
 	}
-	r.compareWithClears(ctx, s, ms)
+	if err := r.compareWithClears(ctx, s, ms); err != nil {
+		return nil, err
+	}
 	return ms, nil
 }
 
@@ -189,7 +191,8 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 	return local, remote
 }
 
-// checkRemoteStates is like vertexStates, but gives up on shards that do not respond quickly.
+// checkRemoteStates is like vertexStates, but gives up on shards that do not respond quickly. It leaves their
+// vertices that may have a clear to compareWithClears.
 func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) {
 	timeout := r.cfg.StateCheckTimeout
 	if end, ok := ctx.Deadline(); ok {
@@ -197,7 +200,14 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	resolved, _ := r.vertexStates(limited, vs, into)
+	for i, v := range vs {
+		if !resolved[i] && r.mayBeClearing(v) {
+			into[v] = graph.VertexClearing
+		}
+	}
+
 	if timeout < r.cfg.StateCheckTimeout {
 		return // The shard may be healthy, so one caller's short deadline must not disable the check for all.
 	}

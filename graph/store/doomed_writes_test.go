@@ -1,7 +1,9 @@
 package store_test
 
 import (
+	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -135,6 +137,71 @@ func TestWriteOfEdgeThatAJobHasNotReachedIsRefused(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A fadingService stops answering questions about jobs, and optionally those about the states of vertices.
+type fadingService struct {
+	router.Service
+	answersStates bool
+}
+
+func (fadingService) VertexJobs(context.Context, []graph.JobRequest) ([]graph.JobResult, error) {
+	return nil, graph.ErrUnreachable
+}
+
+func (s fadingService) VertexStates(
+	ctx context.Context, vertices []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+) ([]graph.ShardMarks, error) {
+	if !s.answersStates {
+		return nil, graph.ErrUnreachable
+	}
+	return s.Service.VertexStates(ctx, vertices, wantMarks, states)
+}
+
+func TestWriteDuringClearOfUnreachableShardCanBeRetried(t *testing.T) {
+	t.Parallel()
+	s := newStalledJobs(t)
+	user, note := s.vertexIn(1, 0), s.vertexIn(2, 1)
+	like := s.pair.Nodes[0].EdgeType("like")
+	s.start(graph.JobRequest{Op: graph.VertexClear, Vertex: note, Clear: graph.Clear{Type: like, Dir: graph.In}})
+
+	var fading atomic.Pointer[fadingService]
+	config := s.config
+	config.Timeout = time.Second
+	config.Service = func(node string) (router.Service, error) {
+		service, err := s.config.Service(node)
+		if f := fading.Load(); f != nil {
+			service = fadingService{service, f.answersStates}
+		}
+		return service, err
+	}
+	r := router.New(config)
+
+	add := func(dst uint64) error {
+		m := graph.Mutation{Op: graph.OpAdd, Type: like, Src: user.ID, Dst: dst, Time: 1}
+		results, _, err := r.Mutate(t.Context(), []graph.Mutation{m}, graph.WaitForward)
+		if err != nil {
+			return err
+		}
+		return results[0].Err
+	}
+	if err := add(note.ID); !errors.Is(err, graph.ErrVertexBusy) {
+		t.Fatalf("got %v while the shard is reachable, want ErrVertexBusy", err)
+	}
+
+	for _, answersStates := range []bool{true, false} {
+		fading.Store(&fadingService{answersStates: answersStates})
+		if err := add(note.ID); !graph.CanRetryRead(err) {
+			t.Errorf("answers states = %v: got %v, want an error that allows a retry", answersStates, err)
+		}
+	}
+	if s.pair.Nodes[0].Has(like, user.ID, note.ID) {
+		t.Error("an add has been applied")
+	}
+
+	// The other vertices of that shard still accept edges.
+	slots := s.pair.Nodes[0].Store.Meta().Owners().OfShard(1)
+	graphtest.Must(t, add(graphtest.IDInSlots(note.Type, slots.First, slots.Last, 2)))
 }
 
 func TestIncrementOfVertexThatIsBeingDeletedIsRefused(t *testing.T) {
