@@ -54,6 +54,9 @@ type labeledRow struct {
 
 const pastExpiry, farExpiry = 1_500_000_000, 4_000_000_000
 
+// rank orders the rows of a type with conflicts. The newest row wins, then the earliest expiry, then the last label.
+func (r labeledRow) rank() string { return fmt.Sprint(r.time, 9e9-(r.expiry+5e9-1)%5e9, r.labels) }
+
 // importModel predicts the edges and the rejected lines of an import.
 func importModel(edgeType string, keys []string, rows []labeledRow) (want map[string]string, rejected []string) {
 	edges, want := map[string]labeledRow{}, map[string]string{}
@@ -62,9 +65,8 @@ func importModel(edgeType string, keys []string, rows []labeledRow) (want map[st
 		switch {
 		case r.expiry == pastExpiry && (edgeType == "first" || edgeType == "react"):
 			continue
-		case edgeType == "rate" && exists: // The newest row wins, then the earliest expiry, then the last label.
-			rank := func(r labeledRow) string { return fmt.Sprint(r.time, 9e9-(r.expiry+5e9-1)%5e9, r.labels) }
-			if rank(r) < rank(old) {
+		case edgeType == "rate" && exists:
+			if r.rank() < old.rank() {
 				r = old
 			}
 		case !exists || old.expiry == pastExpiry || edgeType == "last":
@@ -86,6 +88,26 @@ func importModel(edgeType string, keys []string, rows []labeledRow) (want map[st
 		}
 	}
 	return want, rejected
+}
+
+// createdByTime predicts how many rows count as created if the newest row of an edge wins. Those are the rows that win
+// against all earlier ones. An online import omits an expired winner that has no stored edge to delete.
+func createdByTime(mode string, keys []string, rows []labeledRow) (created int) {
+	winners := map[string]labeledRow{}
+	for i, r := range rows {
+		old, seen := winners[keys[i]]
+		losesToExpiry := old.expiry == pastExpiry && r.time == old.time
+		if seen && (r.rank() <= old.rank() || losesToExpiry) {
+			continue
+		}
+		winners[keys[i]] = r
+
+		wasStored := seen && old.expiry != pastExpiry
+		if mode == "bulk" || wasStored || r.expiry != pastExpiry {
+			created++
+		}
+	}
+	return created
 }
 
 func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
@@ -134,6 +156,14 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 			}
 			if edgeType == "react" && len(wantRejected) == 0 {
 				t.Errorf("%s: the input has no reaction that must be rejected", mode)
+			}
+
+			if edgeType == "rate" {
+				created := createdByTime(mode, keys, rows)
+				want := fmt.Sprintf("created %d + existing %d + rejected 0\n", created, len(rows)-created)
+				if !strings.HasSuffix(r.Stdout, want) {
+					t.Errorf("%s: got the summary %q, want %q", mode, r.Stdout, want)
+				}
 			}
 
 			// If an expired row can replace an edge, only a bulk load counts it as created.
