@@ -23,8 +23,8 @@ const (
 
 var exportFormats = []string{"csv", "jsonl", "parquet"}
 
-func startExportNode(t *testing.T) clitest.Endpoint {
-	return clitest.StartNode(t, readExportFile(t, filepath.Join(exportsDir, "schema.yaml")))
+func startExportNode(t *testing.T, shift dateShift) clitest.Endpoint {
+	return clitest.StartNode(t, shift.forward(readExportFile(t, filepath.Join(exportsDir, "schema.yaml"))))
 }
 
 func readExportFile(t *testing.T, name string) string {
@@ -52,7 +52,7 @@ func canonicalExport(t *testing.T, name string) []byte {
 	return []byte(header + strings.Join(slices.Sorted(strings.Lines(rows)), ""))
 }
 
-func describeParquet(t *testing.T, contents string) (schema, rows string) {
+func readParquet(t *testing.T, contents string) (*parquet.Schema, []parquet.Row) {
 	t.Helper()
 	file, err := parquet.OpenFile(strings.NewReader(contents), int64(len(contents)))
 	if err != nil {
@@ -66,6 +66,16 @@ func describeParquet(t *testing.T, contents string) (schema, rows string) {
 		t.Fatalf("read %d of %d rows: %v", n, len(all), err)
 	}
 
+	// The values refer to the buffers of the reader.
+	for i := range all {
+		all[i] = all[i].Clone()
+	}
+	return file.Schema(), all
+}
+
+func describeParquet(t *testing.T, contents string) (schema, rows string) {
+	t.Helper()
+	columns, all := readParquet(t, contents)
 	for _, row := range all {
 		var values []string
 		for _, value := range row {
@@ -73,11 +83,11 @@ func describeParquet(t *testing.T, contents string) (schema, rows string) {
 		}
 		rows += fmt.Sprintf("%q\n", values)
 	}
-	return file.Schema().String() + "\n", rows
+	return columns.String() + "\n", rows
 }
 
 // checkGoldenExports compares each kind of export in each format with its golden file, and returns their directory.
-func checkGoldenExports(t *testing.T, n clitest.Endpoint) string {
+func checkGoldenExports(t *testing.T, n clitest.Endpoint, shift dateShift) string {
 	t.Helper()
 	dir := t.TempDir()
 	for kind, flags := range map[string]string{"edges": "", "counters": "", "vertices": " --vertex-type note"} {
@@ -85,7 +95,7 @@ func checkGoldenExports(t *testing.T, n clitest.Endpoint) string {
 			name := kind + "." + format
 			n.Run("export " + kind + flags + " --file " + filepath.Join(dir, name))
 			golden := filepath.Join("exports", currentExportVersion, strings.Replace(name, "parquet", "parquet.txt", 1))
-			goldentest.Check(t, golden, canonicalExport(t, filepath.Join(dir, name)))
+			goldentest.Check(t, golden, shift.back(canonicalExport(t, filepath.Join(dir, name))))
 		}
 	}
 	return dir
@@ -94,18 +104,20 @@ func checkGoldenExports(t *testing.T, n clitest.Endpoint) string {
 func TestReleasedAndCurrentExportsImportExactly(t *testing.T) {
 	t.Parallel()
 	for _, format := range exportFormats {
-		t.Run(format, func(t *testing.T) {
-			// The second round imports what the first one has exported.
-			dir := filepath.Join(exportsDir, "2")
-			for range 2 {
-				n := startExportNode(t)
-				for _, kind := range []string{"edges", "counters"} {
-					progress := filepath.Join(t.TempDir(), "progress")
-					n.Run(fmt.Sprintf("import %s %s/%[1]s.%[3]s --progress-file %s", kind, dir, format, progress))
+		for name, shift := range usableShifts() {
+			t.Run(format+"/"+name, func(t *testing.T) {
+				// The second round imports what the first one has exported.
+				dir := shift.copyExports(t, filepath.Join(exportsDir, "2"))
+				for range 2 {
+					n := startExportNode(t, shift)
+					for _, kind := range []string{"edges", "counters"} {
+						progress := filepath.Join(t.TempDir(), "progress")
+						n.Run(fmt.Sprintf("import %s %s/%[1]s.%[3]s --progress-file %s", kind, dir, format, progress))
+					}
+					dir = checkGoldenExports(t, n, shift)
 				}
-				dir = checkGoldenExports(t, n)
-			}
-		})
+			})
+		}
 	}
 }
 
@@ -117,7 +129,7 @@ note:expiring,shares,,7,,,,,
 note:permanent,shares,,3,,,,,
 `
 	for _, format := range exportFormats {
-		n := startExportNode(t)
+		n := startExportNode(t, 0)
 		clitest.Run("import", "counters", filepath.Join(exportsDir, "1", "counters."+format), "--addr", n.Addr,
 			"--progress-file", filepath.Join(t.TempDir(), "progress")).
 			Expect(t, 0, "1 row: skipped, because the metric has expired", "1 row: imported without its expiry")
@@ -132,7 +144,7 @@ note:permanent,shares,,3,,,,,
 
 func TestExportOfLaterVersionIsRefused(t *testing.T) {
 	t.Parallel()
-	n := startExportNode(t)
+	n := startExportNode(t, 0)
 
 	type laterEdge struct {
 		SrcType    string `parquet:"src_type"`
@@ -168,7 +180,7 @@ func TestExportOfLaterVersionIsRefused(t *testing.T) {
 
 func TestEscapedVertexIDIsNotImportedAsAnother(t *testing.T) {
 	t.Parallel()
-	n := startExportNode(t)
+	n := startExportNode(t, 0)
 	file := clitest.WriteTempFile(t, "vertex_id,shares\n'=6*7,3\n")
 	n.Want("import counters "+file+" --vertex-type note --columns vertex_id=vertex_id,metric:shares=shares",
 		"error:.*apostrophe.*JSON Lines")
