@@ -26,6 +26,9 @@ const (
 	OmitHidden    HiddenPolicy = "omit"
 )
 
+// ErrNewlyHidden means that an export is complete, except for the edges that were hidden while it ran.
+var ErrNewlyHidden = errors.New("hidden during the export")
+
 // AllEdges is like Edges, but applies a policy to the edges that Edges would omit.
 func (r Reader) AllEdges(
 	ctx context.Context, edgeType string, policy HiddenPolicy, fn func(*lianav1.Edge) error,
@@ -79,8 +82,8 @@ func (r Reader) checkNewlyHidden(ctx context.Context, edgeType string, before hi
 
 	added := newHiddenSet(slices.DeleteFunc(after.vertices, before.has))
 	return r.hiddenEdges(ctx, edgeType, added, func(e *lianav1.Edge) error {
-		return fmt.Errorf("the edge %s was hidden during the export; repeat the command, or add --hidden omit",
-			cli.FormatEdge(e))
+		return fmt.Errorf("the edge %s was %w; repeat the command, or add --hidden omit",
+			cli.FormatEdge(e), ErrNewlyHidden)
 	})
 }
 

@@ -86,17 +86,19 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 				args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
 			wantOutput(t, 0, "created 7", args("import", "follow", "--progress-file", progress)...)
 			before := s.SortedEdges()
-			verifyAll := func(want string) {
+			verifyAll := func(sampleCode int, sampleOutput string) {
 				t.Helper()
 				// The self-loop is no valid friendship.
 				for kind, code := range map[string]int{"friend": clitest.ExitPartial, "follow": 0} {
-					wantOutput(t, code, "no differences", args("verify", kind)...)
-					wantOutput(t, code, want, args("verify", kind, "--full", "--repair", "--save-dir", t.TempDir())...)
+					wantOutput(t, max(code, sampleCode), sampleOutput, args("verify", kind)...)
+					wantOutput(t, code, "no differences",
+						args("verify", kind, "--full", "--repair", "--save-dir", t.TempDir())...)
 				}
 			}
-			verifyAll("no differences")
+			verifyAll(0, "no differences")
 			s.Run("vertex hide user:2 --wait")
-			verifyAll("not compared: 2 edges")
+			verifyAll(clitest.ExitPartial, "no differences")
+			wantOutput(t, clitest.ExitPartial, "not compared: 2 edges", args("verify", "follow")...)
 			s.Run("vertex unhide user:2 --wait")
 			if after := s.SortedEdges(); after != before {
 				t.Fatalf("repair changed correct edges:\n%s\nwant:\n%s", after, before)

@@ -69,11 +69,11 @@ So is a repair that would delete or overwrite more than 1% of a type's edges, or
 a type's sampled edges in Liana, unless you add --trust-source. A repair refuses to read a replica.
 
 Only the destination types that the source names are compared and repaired.
-For a symmetric type, a row in either direction matches the edge. Edges of vertices that
-are hidden, or are being hidden, unhidden or deleted, are neither compared nor repaired.
+For a symmetric type, a row in either direction matches the edge. Only --full compares the edges of
+hidden vertices, and they are neither rechecked nor repaired.
 
 Exit codes: 0 no differences or all repaired, 1 differences remain, 2 the comparison failed,
-3 no differences, but some rows of the source are invalid and could not be compared.`
+3 no differences, but some items could not be compared, such as invalid rows or hidden edges.`
 
 func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 	var opts verify.Options
@@ -156,7 +156,7 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	if report.DifferenceCount > 0 {
 		return &cli.ExitError{Code: cli.ExitFaults}
 	}
-	if report.Rejected > 0 {
+	if report.IsPartial() {
 		return &cli.ExitError{Code: cli.ExitPartial}
 	}
 	return nil
@@ -206,9 +206,12 @@ func printVerifyReport(w io.Writer, v verify.Report) {
 	if slices.ContainsFunc(v.Differences, func(d verify.Difference) bool { return d.Kind == "counter" }) {
 		fmt.Fprintln(w, "not repaired: counters; if the source has the right values, import it again")
 	}
-	if v.HiddenVertices > 0 {
-		fmt.Fprintf(w, "not compared: any hidden edges without a row; hidden vertices of these types: %d\n",
-			v.HiddenVertices)
+	if v.HiddenDifferences > 0 {
+		fmt.Fprintf(w, "not repaired: %s of hidden vertices; correct the source, or unhide them and repair again\n",
+			cli.Plural(v.HiddenDifferences, "edge"))
+	}
+	if v.NewlyHidden {
+		fmt.Fprintln(w, "not compared: the edges that were hidden during the comparison; repeat the command")
 	}
 	if v.Skipped > 0 {
 		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, unhidden or deleted\n",

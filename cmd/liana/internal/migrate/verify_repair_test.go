@@ -145,16 +145,19 @@ func TestVerifyReportsMissingEdgeThatCannotBeLookedUp(t *testing.T) {
 	clitest.Run(m.repairArgs()...).Prints(t, 0, "no differences")
 }
 
-// Neither side shows a hidden edge whose row is gone, so the comparison must say that it may have missed one.
-func TestVerifyReportsHiddenVertices(t *testing.T) {
+func TestVerifyComparesHiddenEdges(t *testing.T) {
 	t.Parallel()
 	m := startRedisMigration(t)
 	m.run("vertex hide note:1 --wait")
-	m.source.Run("SREM likes:a 1")
-	clitest.Run(m.repairArgs()...).Prints(t, 0, "not compared: any hidden edges")
+	clitest.Run(m.args("verify")...).Prints(t, clitest.ExitPartial, "not compared: 1 edge")
+	clitest.Run(m.repairArgs()...).Prints(t, 0, "4 source edges with 4 Liana edges: no differences")
+
+	m.source.Run("SREM likes:a 1", "SADD likes:b 1")
+	clitest.Run(m.repairArgs()...).Prints(t, clitest.ExitFaults,
+		"user:a like note:1", "user:b like note:1", "not repaired: 2 edges of hidden vertices")
 
 	m.run("vertex unhide note:1 --wait")
-	clitest.Run(m.repairArgs()...).Prints(t, 0, "1 repaired")
+	clitest.Run(m.repairArgs()...).Prints(t, 0, "2 repaired")
 }
 
 // The scan sees a row that Liana lacks. The application then copies it, deletes it, and fails to copy the deletion.
@@ -301,11 +304,12 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 	}
 	f.Mu.Unlock()
 	verifyArgs := redisArgs(t, "verify", s, addr, settings{"set": "likers:{note}=user:like:note"})
-	if v := verifyJSON(t, 0, append(verifyArgs, "--full", "--repair")...); v.Skipped != verify.MaxSuspects+4 ||
-		v.Repaired != 1 || f.Size() != 1 {
+	v := verifyJSON(t, clitest.ExitPartial, append(verifyArgs, "--full", "--repair")...)
+	if v.Skipped != verify.MaxSuspects+4 || v.Repaired != 1 || f.Size() != 1 {
 		t.Errorf("got %+v and %d edges", v, f.Size())
 	}
-	if v := verifyJSON(t, 0, append(verifyArgs, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {
+	v = verifyJSON(t, clitest.ExitPartial, append(verifyArgs, "--samples", "60")...)
+	if v.Skipped == 0 || v.Counts != 1 {
 		t.Errorf("sampled: got %+v", v)
 	}
 }

@@ -48,7 +48,7 @@ func NewTarget(env *cli.Env) Target {
 
 // ExportReader returns a reader for all edges and counters of the cluster. It shows its progress on console.
 func (t Target) ExportReader(console cli.Console) export.Reader {
-	return export.Reader{Admin: t.Admin, StallTimeout: t.StallTimeout, Console: console}
+	return export.Reader{Admin: t.Admin, Graph: t.Graph, StallTimeout: t.StallTimeout, Console: console}
 }
 
 // CheckCutover calls Guard, if there is one.

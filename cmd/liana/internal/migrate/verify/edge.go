@@ -104,6 +104,14 @@ func (v *verifier) differenceKind(source, stored edgeRecord) string {
 
 // describeDifference describes how an edge differs between the source and Liana. It returns nil if they agree.
 func (v *verifier) describeDifference(id edgeID, source *edgeRecord, stored *lianav1.Edge) *Difference {
+	if stored == nil {
+		return v.describeRecords(id, source, nil)
+	}
+	return v.describeRecords(id, source, new(v.recordOf(id.typeIndex, stored)))
+}
+
+// describeRecords is like describeDifference for the record of a stored edge.
+func (v *verifier) describeRecords(id edgeID, source, stored *edgeRecord) *Difference {
 	d := &Difference{Item: v.formatEdge(id), Source: "-", Liana: "-"}
 	switch {
 	case stored == nil && (source == nil || v.hasExpired(source)):
@@ -113,7 +121,7 @@ func (v *verifier) describeDifference(id edgeID, source *edgeRecord, stored *lia
 	case source == nil:
 		d.Kind = "extra"
 	default:
-		d.Kind = v.differenceKind(*source, v.recordOf(id.typeIndex, stored))
+		d.Kind = v.differenceKind(*source, *stored)
 		if d.Kind == "" {
 			return nil
 		}
@@ -125,7 +133,7 @@ func (v *verifier) describeDifference(id edgeID, source *edgeRecord, stored *lia
 		d.Source = "not found on recheck"
 	}
 	if stored != nil {
-		d.Liana = formatValue(d.Kind, new(v.recordOf(id.typeIndex, stored)), true)
+		d.Liana = formatValue(d.Kind, stored, true)
 	}
 	return d
 }

@@ -96,7 +96,7 @@ type extraLocator struct {
 	waiting []edgeID
 }
 
-// observe must be called for every edge of the join, in order. It fails if the rows contradict sharded_by.
+// observe must be called for every visible edge of the join, in order. It fails if the rows contradict sharded_by.
 func (l *extraLocator) observe(p edgePair) error {
 	source := p.sides[sourceSide]
 	if !l.v.hasFixedTable(p.edgeID) {

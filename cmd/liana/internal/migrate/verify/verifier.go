@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
@@ -27,6 +28,8 @@ type verifier struct {
 	defaultTime int64
 	counters    *load.CounterSync
 	inactive    *inactiveVertices
+	// hidden holds the hidden vertices of the compared types, in a full comparison.
+	hidden map[vertexID]bool
 	// types lists the distinct edge types to compare.
 	types []comparedType
 	// tallies has one element for each element of types.
@@ -187,10 +190,10 @@ func (v *verifier) readSource(
 func (v *verifier) compareAll(ctx context.Context) error {
 	join := edgeJoin{Sorter: extsort.New("", joinRunBytes), byDst: v.shardedBy == "dst"}
 	defer join.Reset()
-	if err := v.readStored(ctx, join); err != nil {
+	if err := v.listHidden(ctx); err != nil {
 		return err
 	}
-	if err := v.countHidden(ctx); err != nil {
+	if err := v.readStored(ctx, join); err != nil {
 		return err
 	}
 
@@ -225,14 +228,16 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 		}
 
 		exported[t.name] = true
-		_, err := reader.Edges(ctx, t.name, func(e *lianav1.Edge) error {
+		_, err := reader.AllEdges(ctx, t.name, export.IncludeHidden, func(e *lianav1.Edge) error {
 			i := v.typeIndex(t.name, e.GetDst().GetType())
 			if i < 0 {
 				return nil
 			}
 			return join.add(storedSide, v.recordOf(i, e))
 		})
-		if err != nil {
+		if errors.Is(err, export.ErrNewlyHidden) {
+			v.report.NewlyHidden = true
+		} else if err != nil {
 			return err
 		}
 	}
@@ -251,9 +256,6 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 				"because the source has no valid %s edges to a %s, but Liana does; "+
 				"check the keys to and where, or the patterns of the Redis keys", t.name, t.to)
 		}
-		if err := extras.observe(p); err != nil {
-			return err
-		}
 
 		source := p.sides[sourceSide]
 		stored := p.sides[storedSide]
@@ -261,11 +263,18 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 			v.report.LianaEdges++
 			tally.stored++
 		}
-		if source == nil {
-			return nil
+		if source != nil {
+			v.report.SourceEdges++
 		}
 
-		v.report.SourceEdges++
+		if v.isHidden(p.edgeID) {
+			v.compareHidden(p.edgeID, source, stored)
+			return nil
+		}
+		if err := extras.observe(p); err != nil || source == nil {
+			return err
+		}
+
 		isMissing := stored == nil && !v.hasExpired(source)
 		differs := stored != nil && v.differenceKind(*source, *stored) != ""
 		if isMissing && source.unfindable { // A recheck would find the edge on neither side, and accept that.

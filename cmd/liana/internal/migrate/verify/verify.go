@@ -72,9 +72,12 @@ type Report struct {
 	Differences     []Difference `json:"differences"`
 	// Skipped counts the edges not compared because a vertex is hidden, or is being unhidden or deleted.
 	Skipped uint64 `json:"skipped_edges"`
-	// HiddenVertices counts the hidden vertices of the compared types, in a full comparison. Liana does not return
-	// their edges, so it may keep some that the source no longer has.
+	// HiddenVertices counts the hidden vertices of the compared types, in a full comparison.
 	HiddenVertices uint64 `json:"hidden_vertices"`
+	// HiddenDifferences counts the differences that concern their edges.
+	HiddenDifferences uint64 `json:"hidden_differences,omitempty"`
+	// NewlyHidden is true if a full comparison may have missed edges that were hidden while it ran.
+	NewlyHidden bool `json:"newly_hidden,omitempty"`
 	// SkippedCounts is the number of edge lists whose length was not verified because it exceeds
 	// MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`
@@ -82,6 +85,11 @@ type Report struct {
 	Plan *RepairPlan `json:"plan,omitempty"`
 	// Saved is the file with copies of the edges that the repair deleted or overwrote, if there are any.
 	Saved string `json:"saved_file,omitempty"`
+}
+
+// IsPartial reports whether some of the items that were to be compared could not be.
+func (r *Report) IsPartial() bool {
+	return r.Rejected > 0 || r.Skipped > 0 || r.SkippedCounts > 0 || r.NewlyHidden
 }
 
 // Run compares source with target, and repairs the target's edges if opts.Repair is set. The

@@ -79,21 +79,37 @@ func withoutInactive[T any](
 	return slices.DeleteFunc(items, func(item T) bool { return s.cached(verticesOf(item)) }), nil
 }
 
-// countHidden sets Report.HiddenVertices.
-func (v *verifier) countHidden(ctx context.Context) error {
+// listHidden sets v.hidden.
+func (v *verifier) listHidden(ctx context.Context) error {
 	if len(v.types) == 0 {
 		return nil
 	}
 
-	count := func(resp *lianav1.ListHiddenVerticesResponse) error {
+	v.hidden = make(map[vertexID]bool)
+	add := func(resp *lianav1.ListHiddenVerticesResponse) error {
 		for _, hidden := range resp.GetVertices() {
 			name := hidden.GetVertex().GetType()
 			if slices.ContainsFunc(v.types, func(t comparedType) bool { return t.from == name || t.to == name }) {
+				v.hidden[vertexID{name, hidden.GetVertex().GetId()}] = true
 				v.report.HiddenVertices++
 			}
 		}
 		return nil
 	}
 	return cli.Receive(ctx, cmp.Or(v.target.StallTimeout, time.Minute), v.target.Admin.ListHiddenVertices,
-		new(lianav1.ListHiddenVerticesRequest), count)
+		new(lianav1.ListHiddenVerticesRequest), add)
+}
+
+// isHidden reports whether a vertex of the edge was hidden at the start of a full comparison.
+func (v *verifier) isHidden(id edgeID) bool {
+	return len(v.hidden) > 0 && slices.ContainsFunc(v.endpoints(id), func(e vertexID) bool { return v.hidden[e] })
+}
+
+// compareHidden reports the difference of a hidden edge at once. Only an export returns such an edge, so it can be
+// neither rechecked nor repaired. Either side may be nil.
+func (v *verifier) compareHidden(id edgeID, source, stored *edgeRecord) {
+	if d := v.describeRecords(id, source, stored); d != nil {
+		v.addDifference(*d)
+		v.report.HiddenDifferences++
+	}
 }
