@@ -159,7 +159,8 @@ func (v *verifier) saveReplaced(mismatches []mismatch) error {
 		v.report.Saved = path
 
 		v.console.Logf("saving the edges that the repair deletes or overwrites; to bring them back, run:\n"+
-			"  liana import edges %s --addr %s --duplicates last", shellword.Quote(path), shellword.Quote(v.target.Addr))
+			"  liana import edges %s --addr %s --duplicates last",
+			shellword.Quote(path), shellword.Quote(v.target.Addr))
 		if slices.ContainsFunc(v.types, func(t comparedType) bool { return t.def.ConflictWindow > 0 }) {
 			v.console.Logf("if their type resolves conflicts by time, write them again with newer times instead")
 		}
