@@ -94,6 +94,7 @@ func (s *adminService) export(
 	defer end()
 
 	started := false
+	sent := derivedSet{}
 	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
 		if !started { // The snapshot may be newer than this node's schema.
 			if err := s.schemas.SyncSchema(stream.Context()); err != nil {
@@ -108,6 +109,10 @@ func (s *adminService) export(
 		}
 		started = true
 
+		if sent.hasOutdated(sc.Schema) {
+			return graph.ErrSchemaChanged
+		}
+
 		part.Edges = slices.DeleteFunc(part.Edges,
 			func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
 		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
@@ -115,9 +120,37 @@ func (s *adminService) export(
 			t, m := c.Counter.Vertex.Type, c.Counter.Metric
 			return sc.MetricDropped(t, m) || sc.IsIncomplete(t, m) || first.IsIncomplete(t, m)
 		})
+		sent.add(sc.Schema, part.Counters)
 
 		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)
 	})
+}
+
+// A derivedSet holds the derived counters of which an export has sent rows. If one of them is then dropped or computed
+// again, the export must fail, because it would omit the remaining rows and still look complete.
+type derivedSet map[derivedKey]bool
+
+type derivedKey struct {
+	vertexType graph.VertexType
+	metric     graph.Metric
+}
+
+func (set derivedSet) add(schema *graph.Schema, rows []graph.CounterValue) {
+	for _, row := range rows {
+		key := derivedKey{row.Counter.Vertex.Type, row.Counter.Metric}
+		if def, ok := schema.MetricByID(key.vertexType, key.metric); ok && def.Derived {
+			set[key] = true
+		}
+	}
+}
+
+func (set derivedSet) hasOutdated(schema *graph.Schema) bool {
+	for key := range set {
+		if schema.MetricDropped(key.vertexType, key.metric) || schema.IsIncomplete(key.vertexType, key.metric) {
+			return true
+		}
+	}
+	return false
 }
 
 // sendInChunks sends rows in messages of limited size. If there are no rows, it sends one empty
