@@ -216,7 +216,9 @@ func TestUnfinishedRequestsNeedAReservation(t *testing.T) {
 	const calls = 40
 	u := startUnfinishedCalls(t, r, pb.Graph_MutateEdges_FullMethodName, calls)
 	poll.Until(t, "each call has a reservation or an error", func() bool {
-		return limit.Used()/int64(r.cfg.Limits.MaxMessageBytes)+u.overloaded.Load() == calls
+		// If flow control divides the length of a message between two frames, the inbox is charged instead.
+		held := limit.Used() + r.interceptor.shared.inboxBytes.Used() + freeInboxBytes
+		return held/int64(r.cfg.Limits.MaxMessageBytes)+u.overloaded.Load() == calls
 	})
 	if u.overloaded.Load() == calls || limit.Used() > int64(r.cfg.Limits.MaxCallBytes) {
 		t.Errorf("%d calls were rejected, and the others hold %d bytes", u.overloaded.Load(), limit.Used())
