@@ -214,9 +214,15 @@ func (s *Schema) RisksToPeriods(old *Schema) (risks []string) {
 		}
 
 		ps, before := s.PeriodsOf(d.Vertex, def.ID), def.Periods
-		keepsAll := ps.Continues(before) && ps.Keep >= before.Keep && ps.Since <= before.Since
+		keepsAll := ps.Continues(before) && ps.Keep >= before.Keep
 		if before != nil && !keepsAll {
 			risks = append(risks, "it discards periods of "+s.describe(d))
+		}
+
+		// The periods before Since remain stored, but cannot be read.
+		if ps.Continues(before) && ps.Since > before.Since {
+			risks = append(risks,
+				"it refuses the windows of "+s.describe(d)+" that start before "+ps.Since.String())
 		}
 
 		addsNone := ps.Continues(before) && ps.Keep <= before.Keep && ps.Since >= before.Since

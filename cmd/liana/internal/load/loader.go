@@ -52,6 +52,9 @@ type Options struct {
 	RetryTimeout time.Duration
 	// OnBatch receives the result of each batch, in source order. An error stops the load.
 	OnBatch func(*Batch, Result) error
+	// OnAbandoned, if non-nil, receives each batch that was sent but had not completed when the load stopped. The
+	// result covers only the rows whose outcome is known.
+	OnAbandoned func(*Batch, Result)
 }
 
 // An OverwriteRule receives the rows whose edges already exist. It reports for each whether its time and attributes
@@ -88,11 +91,16 @@ func Run(ctx context.Context, opts Options) error {
 	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
 	l := &loader{opts: opts, order: newEdgeOrder(), writers: make([]writer, opts.InFlight)}
 
-	running, cancel := context.WithCancel(ctx)
-	defer l.senders.Wait()
-	defer cancel()
+	err := l.run(ctx)
 
-	err := l.run(running)
+	// Canceling the pending requests would not undo them, but only hide their outcomes.
+	l.senders.Wait()
+	if opts.OnAbandoned != nil {
+		for _, p := range l.pending {
+			opts.OnAbandoned(p.tally.batch, p.tally.Result)
+		}
+	}
+
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

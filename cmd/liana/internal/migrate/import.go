@@ -63,7 +63,7 @@ func (f *importFlags) registerCounters(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.Add, "add", "",
 		"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
 	cmd.Flags().StringVar(&f.PeriodsSince, "periods-since", "",
-		"for the totals of a metric with periods, the first `DAY` of the periods that you import too")
+		"for the totals of a metric with periods, the first `DAY` of the periods that you have imported")
 }
 
 // validate completes the options, or returns a usage error.

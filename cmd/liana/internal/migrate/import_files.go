@@ -140,8 +140,9 @@ With the role day, each row sets one day of a metric that has periods with a ste
 must start where a period does, so --time-zone must match the metric's utc_offset. Such a row does
 not change the total, and a total counts in no period. Days that the metric does not keep are skipped.
 
-The import stops at a total if its metric would answer a window that omits a part of it. If you import
-the days too, give the first one with --periods-since. Otherwise set periods.since in the schema.
+The import stops at a total if its metric would answer a window that omits a part of it. If you have
+the days, import them first, and give the first one with --periods-since. Otherwise import the totals
+into a second metric, or raise periods.since in the schema, after which earlier windows are refused.
 
 A counter that already has the value counts as existing, so it is safe to run the import again.
 Expired counters are skipped. So are derived counters, because Liana computes them from the edges.

@@ -33,6 +33,8 @@ func TestImportLimitsColumns(t *testing.T) {
 
 	run(repeat(4094, `{"src":1,"dst":2,"k%d":0}`+"\n")).Expect(t, clitest.ExitFailed, "neither mapped nor ignored")
 	run(repeat(50_000, `{"src":1,"dst":2,"k%d":0}`+"\n")).Expect(t, clitest.ExitFailed, "limit is 4096")
+	run(`{"src":1,"dst":2`+repeat(50_000, `,"k%d":0`)+"}\n").Expect(t, clitest.ExitFailed, "limit is 4096")
+	run(`{"src":3,"dst":4}`+"\n").Prints(t, 0, "created 1")
 
 	nested := repeat(5000, `{"src":1,"dst":2,"seen":{"k%d":0}}`+"\n")
 	run(nested).Expect(t, clitest.ExitFailed, "limit is 4096", "--ignore-columns")
@@ -69,6 +71,7 @@ func TestImportedTotalLeavesNoWindowThatOmitsIt(t *testing.T) {
 
 	setSince(eastDate(10))
 	n.Want(line, "error:(?s).*counts in no period")
+	n.Run(fmt.Sprint("counter incr note:b views 1 --time ", eastDay(10).UnixMicro()))
 	n.Want(line+" --periods-since "+eastDate(10), "created 1")
 
 	setSince(eastDate(-1))

@@ -220,7 +220,7 @@ func TestUnsupportedFilesAreNamed(t *testing.T) {
 		"#dst,src\n7,2\n":                                           "may be a comment or a row",
 		"%1 2\n3 4\n":                                               "may be a comment or a row",
 		"#go,1\n#rust,2\n":                                          "may be a comment or a row",
-		strings.Repeat("#go\t1\n", headBytes/5):                     "may be a comment or a row",
+		strings.Repeat("#go\t1\n", HeadBytes/5):                     "may be a comment or a row",
 		"# go,1\n# rust,2\n":                                        "no rows were read",
 	} {
 		if _, err := openTemp(t, text, Options{}); err == nil || !strings.Contains(err.Error(), want) {

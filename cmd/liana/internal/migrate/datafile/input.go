@@ -15,9 +15,9 @@ import (
 	"golang.org/x/text/encoding/htmlindex"
 )
 
-// headBytes is the length of the prefix from which the format is detected. The same length of the
+// HeadBytes is the length of the prefix from which the format is detected. The same length of the
 // raw file is hashed to detect a change.
-const headBytes = 256 << 10
+const HeadBytes = 256 << 10
 
 // input is the byte stream of an open file.
 type input struct {
@@ -96,7 +96,7 @@ func (in *input) fingerprint() error {
 	}
 
 	hash := sha256.New()
-	if _, err := io.Copy(hash, io.NewSectionReader(in.file, 0, headBytes)); err != nil {
+	if _, err := io.Copy(hash, io.NewSectionReader(in.file, 0, HeadBytes)); err != nil {
 		return fmt.Errorf("reading %s: %w", in.name, err)
 	}
 
@@ -105,12 +105,12 @@ func (in *input) fingerprint() error {
 	return nil
 }
 
-// peek returns a buffered reader for r, and up to headBytes of its first bytes. If reading them
+// peek returns a buffered reader for r, and up to HeadBytes of its first bytes. If reading them
 // fails, the buffered reader still returns those bytes. It then fails too, because a stream repeats
 // its error.
 func peek(r io.Reader) (*bufio.Reader, []byte, error) {
-	buffered := bufio.NewReaderSize(r, headBytes)
-	head, err := buffered.Peek(headBytes)
+	buffered := bufio.NewReaderSize(r, HeadBytes)
+	head, err := buffered.Peek(HeadBytes)
 	return buffered, head, err
 }
 

@@ -25,6 +25,12 @@ func checkWidth(file *datafile.File, opts FileOptions) error {
 		return nil
 	}
 
+	// The keys of a line that is cut off are unknown, and so is their number.
+	if len(file.Names) == 0 {
+		return fmt.Errorf("no line within the first %d KiB is a complete JSON object with keys; write one object "+
+			"per line, with only the keys to import, for which the limit is %d", datafile.HeadBytes>>10, maxColumns)
+	}
+
 	objects := append([]string{"properties"}, opts.IgnoreColumns...)
 	for entry := range strings.SplitSeq(opts.Columns, ",") {
 		if role, name := splitColumn(entry); role == "properties" || strings.HasPrefix(role, "prop:") {

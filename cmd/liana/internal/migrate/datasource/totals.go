@@ -1,13 +1,20 @@
 package datasource
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // An imported total counts in no period. A window is therefore right only from the time at which the source's own
@@ -15,20 +22,21 @@ import (
 
 // CheckTotals returns a source that fails at a total if its metric would answer a window that omits a part of it.
 // since is the value of --periods-since. If it is empty, the periods start when an export says, and otherwise with the
-// current one.
-func CheckTotals(source Source, schema *graph.Schema, since string) Source {
-	return totalsSource{source, schema, since}
+// current one. Unless target is nil, it must already have some of the periods that since promises.
+func CheckTotals(source Source, schema *graph.Schema, since string, target *Target) Source {
+	return totalsSource{source, schema, since, target}
 }
 
 type totalsSource struct {
 	Source
 	schema *graph.Schema
 	since  string
+	target *Target
 }
 
 func (s totalsSource) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {
 	rows, err := s.Source.Rows(ctx, after, pageRows)
-	return totalsReader{rows, s, time.Now()}, err
+	return totalsReader{rows, s, time.Now(), make(map[string]string)}, err
 }
 
 type totalsReader struct {
@@ -36,6 +44,8 @@ type totalsReader struct {
 	source totalsSource
 	// start is when the import started, which must not fail just because a period ends.
 	start time.Time
+	// checked holds the names of the metrics that have passed checkDays, each with a warning for its rows or "".
+	checked map[string]string
 }
 
 func (r totalsReader) Next(ctx context.Context) (Row, error) {
@@ -43,11 +53,11 @@ func (r totalsReader) Next(ctx context.Context) (Row, error) {
 	if err != nil || row.Vanished || row.Counter == nil || row.Counter.Ref.Period != nil {
 		return row, err
 	}
-	return row, r.check(&row)
+	return row, r.check(ctx, &row)
 }
 
 // check returns no row error, because --policy skip must not skip every total.
-func (r totalsReader) check(row *Row) (err error) {
+func (r totalsReader) check(ctx context.Context, row *Row) (err error) {
 	name, ps := periodParser{schema: r.source.schema}.metricOf(row)
 	if ps == nil {
 		return nil
@@ -65,13 +75,67 @@ func (r totalsReader) check(row *Row) (err error) {
 
 	switch {
 	case since == 0 && first < ps.PeriodOf(now):
-		return fmt.Errorf("a total of %s counts in no period, so its windows would be too small; if you import the "+
-			"days too, give the first one with --periods-since, and otherwise set periods.since of the metric to %v "+
-			"in the schema", name, ps.Next(ps.PeriodOf(now)))
+		return fmt.Errorf("a total of %s counts in no period, so its windows would be too small; if you have the "+
+			"days, import them first and give the first one with --periods-since; otherwise %s",
+			name, remedyForTotals(ps.Next(ps.PeriodOf(now))))
 	case first.Micros() < since:
 		return fmt.Errorf("the source has no periods of %s before %s, so a window that starts earlier would be too "+
-			"small; set periods.since of the metric to %v in the schema",
-			name, cli.FormatTime(since), ps.Next(ps.PeriodOf(since-1)))
+			"small; %s", name, cli.FormatTime(since), remedyForTotals(ps.Next(ps.PeriodOf(since-1))))
 	}
+
+	// An export brings its own periods, and the application counts in the current one. Any others come from another
+	// import.
+	until := ps.PeriodOf(now)
+	if row.periodsSince != 0 {
+		until = min(until, ps.PeriodOf(row.periodsSince))
+	}
+	if first >= until || r.source.target == nil {
+		return nil
+	}
+	return r.checkDays(ctx, row, name, graph.PeriodRange{Since: first, Until: until})
+}
+
+// checkDays returns an error unless the metric of row, which has the given name, has a value in one of the days.
+func (r totalsReader) checkDays(ctx context.Context, row *Row, name string, days graph.PeriodRange) error {
+	warning, isChecked := r.checked[name]
+	if !isChecked {
+		switch found, err := r.source.target.hasPeriod(ctx, row.Counter.Ref, days); {
+		case status.Code(err) == codes.PermissionDenied:
+			warning = "without the admin role, the import cannot check that " + name + " already has the days"
+		case err != nil:
+			return fmt.Errorf("searching for the periods of %s: %w", name, err)
+		case !found:
+			return fmt.Errorf("%s has no earlier periods with a value, so its windows would be too small; "+
+				"import the days first, or omit --periods-since if you have only totals", name)
+		}
+		r.checked[name] = warning
+	}
+
+	row.Warning = cmp.Or(row.Warning, warning)
 	return nil
+}
+
+// hasPeriod reports whether any vertex has a value of the metric of ref in one of the periods. It reads the counters of
+// the cluster only up to the first such value.
+func (t Target) hasPeriod(ctx context.Context, ref *lianav1.CounterRef, periods graph.PeriodRange) (bool, error) {
+	errFound := errors.New("found a period")
+	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
+	_, err := reader.Counters(ctx, func(c *lianav1.ExportedCounter) error {
+		isMetric := c.GetVertex().GetType() == ref.GetVertex().GetType() && c.GetMetric() == ref.GetMetric()
+		if start := c.GetPeriodStart(); isMetric && periods.Since.Micros() <= start && start < periods.Until.Micros() {
+			return errFound
+		}
+		return nil
+	})
+	if errors.Is(err, errFound) {
+		return true, nil
+	}
+	return false, err
+}
+
+// remedyForTotals says how to import totals whose periods start only at since.
+func remedyForTotals(since graph.Period) string {
+	return fmt.Sprintf("import the totals into a second metric without periods, or set periods.since of the metric "+
+		"to %v in the output of `liana schema get` and apply that with `liana schema put --yes`, after which the "+
+		"metric refuses all earlier windows, even of what Liana has counted itself", since)
 }

@@ -110,7 +110,7 @@ func Run(
 		return nil, err
 	}
 	r.schema = first.Schema
-	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince)
+	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince, &target)
 
 	if err := target.History.Advance(ctx); err != nil {
 		return nil, err
@@ -201,6 +201,8 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		Overwrite:  r.withConsent(r.overwriteRule(opts.Duplicates)),
 		Sequential: r.hasDegreeLimit,
 		OnBatch:    func(b *load.Batch, s load.Result) error { return r.recordBatch(ctx, b, s) },
+
+		OnAbandoned: r.recordAbandoned,
 	})
 	if bad, ok := errors.AsType[*badRowError](err); ok && bad.Hidden != nil {
 		bad.Reason = r.nameHiddenVertex(ctx, bad.Hidden) + " is hidden; " +
@@ -307,7 +309,7 @@ func Preview(
 		}
 	}
 
-	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince)
+	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince, nil)
 	preview, err := datasource.ReadPreview(ctx, source, opts.Add != "")
 	if err != nil {
 		return nil, err

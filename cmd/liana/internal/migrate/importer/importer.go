@@ -127,10 +127,7 @@ func (r *importer) openRejects(name string) error {
 func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result) error {
 	vanished := slices.Concat(b.Vanished, s.Vanished)
 	r.counts.Read += b.Rows - uint64(len(vanished))
-	r.counts.Created += s.Created
-	r.counts.Overwritten += s.Overwritten
-	r.counts.Existing += s.Existing
-	r.inversePending += s.InversePending
+	r.countImported(s)
 
 	for _, m := range b.Mutations {
 		if m.Time != 0 && m.Time != r.source.DefaultTime && (r.earliest == 0 || m.Time < r.earliest) {
@@ -176,6 +173,22 @@ func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result
 		return r.saveProgress(ctx)
 	}
 	return nil
+}
+
+// recordAbandoned implements load.Options.OnAbandoned. It changes neither the checkpoint nor the rejects file, because
+// the next run reads the batch again.
+func (r *importer) recordAbandoned(b *load.Batch, s load.Result) {
+	rejected := uint64(len(b.Rejected) + len(s.Rejected))
+	r.counts.Read += s.Created + s.Overwritten + s.Existing + rejected
+	r.counts.Rejected += rejected
+	r.countImported(s)
+}
+
+func (r *importer) countImported(s load.Result) {
+	r.counts.Created += s.Created
+	r.counts.Overwritten += s.Overwritten
+	r.counts.Existing += s.Existing
+	r.inversePending += s.InversePending
 }
 
 // explainFutureTimes adds the likely cause to each rejected mutation of b whose time is in the future.
