@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/catalog"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -88,10 +90,28 @@ func (n *instance) watchForKeys() {
 	}
 }
 
-// keyGuard applies the rules of the peer port to the keys that this node creates or restores.
+// keyGuard applies the rules of the peer port to the keys that this node creates or restores, and reports
+// their effect.
 type keyGuard struct {
 	backend.Cluster
 	node *instance
+}
+
+// Overview implements backend.Cluster.
+func (g keyGuard) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
+	n := g.node
+	overview, polled := g.Cluster.Overview(ctx)
+	overview.InsecurePeers = n.cfg.Insecure && n.cfg.Cluster.TLS == (PeerTLSConfig{})
+
+	// The map keeps the address of a port that the first key has closed until the node restarts.
+	if n.listensUnguarded() && n.hasKeys(n.discovery.maps.Map()) {
+		for _, member := range overview.GetNodes() {
+			if member.GetId() == n.dir.Identity().NodeID {
+				member.PeerAddr = ""
+			}
+		}
+	}
+	return overview, polled
 }
 
 // EditKeys implements backend.Cluster.

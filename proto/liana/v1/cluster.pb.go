@@ -215,6 +215,9 @@ type GetClusterResponse struct {
 	AutoSplits []string `protobuf:"bytes,10,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
 	// The region that has the voters, or gets them during a switch. Empty if the nodes have no region.
 	PrimaryRegion string `protobuf:"bytes,11,opt,name=primary_region,json=primaryRegion,proto3" json:"primary_region,omitempty"`
+	// True if the responding node has the setting insecure and no TLS for its peer port. A node that
+	// joins it then needs that setting too.
+	InsecurePeers bool `protobuf:"varint,12,opt,name=insecure_peers,json=insecurePeers,proto3" json:"insecure_peers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -324,6 +327,13 @@ func (x *GetClusterResponse) GetPrimaryRegion() string {
 		return x.PrimaryRegion
 	}
 	return ""
+}
+
+func (x *GetClusterResponse) GetInsecurePeers() bool {
+	if x != nil {
+		return x.InsecurePeers
+	}
+	return false
 }
 
 type ClusterNode struct {
@@ -1712,7 +1722,7 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\vfor_restore\x18\x01 \x01(\bR\n" +
 	"forRestore\"\x15\n" +
 	"\x13InitClusterResponse\"\x13\n" +
-	"\x11GetClusterRequest\"\xa1\x03\n" +
+	"\x11GetClusterRequest\"\xc8\x03\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -1728,7 +1738,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\vauto_splits\x18\n" +
 	" \x03(\tR\n" +
 	"autoSplits\x12%\n" +
-	"\x0eprimary_region\x18\v \x01(\tR\rprimaryRegion\"\x97\x03\n" +
+	"\x0eprimary_region\x18\v \x01(\tR\rprimaryRegion\x12%\n" +
+	"\x0einsecure_peers\x18\f \x01(\bR\rinsecurePeers\"\x97\x03\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +

@@ -40,7 +40,8 @@ func newClusterJoinCommand(env *cli.Env) *cobra.Command {
 		Short: "Print the command that adds a node",
 		Long: `Print the lianad command that adds a node to this cluster. The node joins when it starts,
 and the cluster then moves replicas to it. If the cluster has regions, the command names the
-primary one. Change that name to add the node to a standby.
+primary one. Change that name to add the node to a standby. If the nodes use TLS, the new node also
+needs a configuration file with its certificates (see docs/security.md).
 
 If "liana deploy" has set up the cluster, use "liana deploy update" instead.`,
 		Example: `  liana cluster join-command`,
@@ -58,16 +59,21 @@ If "liana deploy" has set up the cluster, use "liana deploy update" instead.`,
 				}
 			}
 			if len(peers) == 0 {
-				return errors.New("no active storage node has a peer address; restart the nodes with --peer-addr")
+				return errors.New("no active storage node listens for peers; restart the nodes with --peer-addr, and " +
+					"if the cluster has API keys, also with cluster.tls (docs/security.md), or with --insecure " +
+					"if every process that can reach their peer ports is trusted")
 			}
 
-			region := ""
+			flags := ""
 			if primary := resp.GetPrimaryRegion(); primary != "" {
-				region = " --region " + primary
+				flags += " --region " + primary
+			}
+			if resp.GetInsecurePeers() {
+				flags += " --insecure"
 			}
 
 			return env.Out.Messagef(resp, "lianad start --data-dir NEW_DIRECTORY --join %s%s --grpc-addr ADDRESS "+
-				"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","), region)
+				"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","), flags)
 		},
 	}
 }
