@@ -31,7 +31,8 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	// The file lacks whatever has been added since its version, so it would take that back.
 	if saved := file.SavedVersion(); saved != 0 && !s.IsCurrent(saved) {
 		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d; "+
-			"start again from `liana schema get`, or remove the version from the file to replace the cluster's schema",
+			"run `liana schema get`, and repeat your edit in its output; without its version, this file would "+
+			"take back all later changes, and would drop rankings and empty types without asking",
 			saved, s.Version)
 	}
 	if err := next.checkRules(s); err != nil {

@@ -80,9 +80,8 @@ quote IDs that contain unprintable characters. Times can have these formats:
   Unix time           1378036800s, 1378036800000ms, 1378036800000000 (microseconds)
   Relative            now, -1h, -30d, +1d
 
-If standard input is a terminal, a command that destroys more than one edge or counter asks first,
-unless you add --yes. In the background, it fails instead. With any other input, such as a pipe,
---yes is needed only for undo, a schema that drops data, and --mode bulk.
+A command that destroys more than one edge or counter asks first, unless you add --yes. It fails if
+it runs in the background or its standard input is not a terminal, so a script must add --yes.
 
 Exit codes: 0 success, 1 failure, 2 invalid usage, 3 skipped rows or an incomplete answer.
 The check, verify and status commands list their own exit codes.`,

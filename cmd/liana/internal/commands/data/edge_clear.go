@@ -26,7 +26,7 @@ deleted, hidden or unhidden, the command fails. Use --wait to clear several list
 --since and --until take a relative time or a time with a zone, such as 2026-12-17T00:00:00+08:00.
 They reject a plain date.
 
-If standard input is a terminal, the command asks for confirmation unless you add --yes.`,
+The command asks for confirmation, so a script must add --yes.`,
 		Example: `  liana edge clear user:90 like --wait
   liana edge clear user:42 follow --in
   liana edge clear user:42 viewed --until -30d

@@ -17,8 +17,8 @@ import (
 const vertexDeleteHelp = `Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.
 New edges to or from the vertex are rejected until the job finishes.
 
-If standard input is a terminal, the command asks for confirmation unless you add --yes. Only a
-backup can bring the data back (see docs/backup.md), so use "liana vertex hide" if you may need it again.
+The command asks for confirmation, so a script must add --yes. Only a backup can bring the data
+back (see docs/backup.md), so use "liana vertex hide" if you may need it again.
 
 The deleted data remains in the change log (7 days by default), in backups and elsewhere.
 See docs/backup.md.`
