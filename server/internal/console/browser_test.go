@@ -135,6 +135,7 @@ func TestPagesInBrowser(t *testing.T) {
 	gateway, err := web.New(web.Config{
 		Conn: conn, Console: console.Handler(), IOTimeout: time.Minute,
 		Admit: requireTestKey, MaxBodyBytes: 1 << 20,
+		Weigh: func(body []byte) (int64, error) { return int64(len(body)), nil },
 	})
 	if err != nil {
 		t.Fatal(err)
