@@ -168,6 +168,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 			t.Errorf("%q: %v, %v, want %s", args, got, err, want)
 		}
 	}
+	do("OK", "LIANA.STALENESS", "1000") // By default, a read bypasses the cache.
 	keys := []string{
 		"{", "}", "{}", "}{", "{{", "{a}b", "a{b}c", "{{a}}", "{}a", "note:{7}", "{note}:7", "{note:7}",
 		"l3{000}:1", "l3{123}00000000c1.1",
