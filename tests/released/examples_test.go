@@ -17,10 +17,14 @@ func TestReleasedExamplesWorkWithTheseClients(t *testing.T) {
 	testenv.SkipInGate(t, "the test needs all clients")
 	needServer(t)
 
-	files, err := fs.Sub(release.Files(t), "examples")
-	must(t, err)
-	examples := t.TempDir()
-	must(t, os.CopyFS(examples, files))
+	// The tests of the Go example read the guide of its client.
+	tree, released := t.TempDir(), release.Files(t)
+	for _, dir := range []string{"examples", "clients/go"} {
+		files, err := fs.Sub(released, dir)
+		must(t, err)
+		must(t, os.CopyFS(filepath.Join(tree, dir), files))
+	}
+	examples := filepath.Join(tree, "examples")
 
 	// Files that are named on the command line import the packages of the current module.
 	goFiles, err := filepath.Glob(filepath.Join(examples, "likes", "*.go"))
