@@ -78,6 +78,10 @@ func (r totalsReader) check(ctx context.Context, row *Row) (err error) {
 		return fmt.Errorf("a total of %s counts in no period, so its windows would be too small; if you have the "+
 			"days, import them first and give the first one with --periods-since; otherwise %s",
 			name, remedyForTotals(ps.Next(ps.PeriodOf(now))))
+	case first.Micros() < since && since == row.periodsSince && ps.PeriodOf(since).Micros() != since:
+		// A later periods.since would not help, because no period of the export fits the metric.
+		return fmt.Errorf("the periods of the export start at %s, which is inside a period of %s; give that metric "+
+			"the step and the utc_offset of the exported one", cli.FormatTime(since), name)
 	case first.Micros() < since:
 		return fmt.Errorf("the source has no periods of %s before %s, so a window that starts earlier would be too "+
 			"small; %s", name, cli.FormatTime(since), remedyForTotals(ps.Next(ps.PeriodOf(since-1))))
