@@ -218,8 +218,15 @@ func (w *optionWriter) jobRequest() proto.Message {
 	case 2, 3:
 		return &pb.UnhideVertexRequest{Vertex: vertex, Vertices: batch, Writer: w.writer()}
 	}
+
+	// A clear of incoming edges also affects the writes of other shards.
+	edgeType := pickOne(w, "like", "follow", "friend", "reaction")
+	list, direction := w.vertex("user"), pb.Direction_OUT
+	if w.oneIn(2) {
+		list, direction = w.vertex(upgradeEdgeTypes[edgeType]), pb.Direction_IN
+	}
 	return &pb.ClearEdgesRequest{
-		Vertex: w.vertex("user"), Type: pickOne(w, "like", "follow", "reaction"), Direction: pb.Direction_OUT,
+		Vertex: list, Type: edgeType, Direction: direction,
 		Since: sometimes(w, 2, daysAgo(20)), Until: sometimes(w, 2, daysAgo(1)), Writer: w.writer(),
 	}
 }
