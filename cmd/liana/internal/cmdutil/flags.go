@@ -29,7 +29,7 @@ func (f *AckFlag) Wait() (lianav1.Wait, error) {
 	}
 }
 
-// AddYesFlag adds the flag of every command that calls env.Confirm or env.RequireConfirmation.
+// AddYesFlag adds the flag of every command that calls env.RequireConfirmation.
 func AddYesFlag(cmd *cobra.Command, env *cli.Env) {
 	cmd.Flags().BoolVar(&env.Yes, "yes", false, "confirm in advance; without a terminal, nothing else confirms")
 }
