@@ -101,7 +101,10 @@ func startUnversionedNode(t *testing.T, decodesLookups bool) string {
 	fence.Enter("c", epoch.Epoch{}, nil)
 	return startFakePort(t, func(conn net.Conn) {
 		peeked, err := peek(conn)
-		if err == nil && peeked.peeked[0] == greetingMagic[0] && fence.answer(peeked) == nil {
+		if err == nil && peeked.peeked[0] == greetingMagic[0] {
+			if fence.answer(peeked) != nil {
+				return
+			}
 			peeked, err = peek(conn)
 		}
 
