@@ -2690,6 +2690,8 @@ type GetVerticesRequest struct {
 	// The windows of metrics to add up for each vertex. The number of their periods times the number of
 	// vertices must not exceed 1,000,000.
 	MetricWindows []*MetricWindow `protobuf:"bytes,10,rep,name=metric_windows,json=metricWindows,proto3" json:"metric_windows,omitempty"`
+	// Return the page in `dense`, which is faster to write and to read. The client libraries set it.
+	Dense         bool `protobuf:"varint,11,opt,name=dense,proto3" json:"dense,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2792,6 +2794,13 @@ func (x *GetVerticesRequest) GetMetricWindows() []*MetricWindow {
 		return x.MetricWindows
 	}
 	return nil
+}
+
+func (x *GetVerticesRequest) GetDense() bool {
+	if x != nil {
+		return x.Dense
+	}
+	return false
 }
 
 // Selects the sum of a metric in a time range.
@@ -2917,8 +2926,24 @@ type GetVerticesResponse struct {
 	TopLabels       []*LabelsColumn    `protobuf:"bytes,5,rep,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
 	NewestNeighbors []*NeighborsColumn `protobuf:"bytes,6,rep,name=newest_neighbors,json=newestNeighbors,proto3" json:"newest_neighbors,omitempty"`
 	MetricWindows   []*WindowColumn    `protobuf:"bytes,7,rep,name=metric_windows,json=metricWindows,proto3" json:"metric_windows,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The page, if the request sets `dense`. Of the other fields, only newest_neighbors, the ranges of
+	// metric_windows and the token are then set, and an empty token means that the request's token
+	// is still current. Numbers are little-endian, and sizes are in bytes:
+	//
+	//     dense   := cell size [1] | values | edges | labels | details
+	//     values  := for each of counts, metrics and metric_windows: a cell for each row
+	//     edges   := for each of viewer_edges: a bit for each row, lowest first, padded to whole bytes
+	//     labels  := for each of top_labels: size of names [4] | names | offsets | other | pairs
+	//     details := for each of viewer_edges, with include_details: positions | edge details
+	//
+	// A cell is an unsigned number of 4 bytes or a signed one of 8. Each of the names is a size [1] and
+	// a label, and some may be unused. offsets and other are those of LabelsColumn, as cells. A pair has
+	// two cells: the index of a name, and its count. positions has the start [4] of each row in the edge
+	// details of its column, and then their end [4]. A row without an edge is empty. Any other has the
+	// time [8], followed by an EdgeDetails without the time.
+	Dense         []byte `protobuf:"bytes,8,opt,name=dense,proto3" json:"dense,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetVerticesResponse) Reset() {
@@ -2996,6 +3021,13 @@ func (x *GetVerticesResponse) GetNewestNeighbors() []*NeighborsColumn {
 func (x *GetVerticesResponse) GetMetricWindows() []*WindowColumn {
 	if x != nil {
 		return x.MetricWindows
+	}
+	return nil
+}
+
+func (x *GetVerticesResponse) GetDense() []byte {
+	if x != nil {
+		return x.Dense
 	}
 	return nil
 }
@@ -4024,7 +4056,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fproperty_counts\x18\b \x03(\rR\x0epropertyCounts\x12\x12\n" +
 	"\x04text\x18\t \x01(\fR\x04text\x12!\n" +
 	"\ftext_lengths\x18\n" +
-	" \x03(\rR\vtextLengths\"\xeb\x03\n" +
+	" \x03(\rR\vtextLengths\"\x81\x04\n" +
 	"\x12GetVerticesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +
@@ -4037,13 +4069,14 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"top_labels\x18\b \x03(\v2\x11.liana.v1.ListTopR\ttopLabels\x12<\n" +
 	"\x10newest_neighbors\x18\t \x03(\v2\x11.liana.v1.ListTopR\x0fnewestNeighbors\x12=\n" +
 	"\x0emetric_windows\x18\n" +
-	" \x03(\v2\x16.liana.v1.MetricWindowR\rmetricWindows\"P\n" +
+	" \x03(\v2\x16.liana.v1.MetricWindowR\rmetricWindows\x12\x14\n" +
+	"\x05dense\x18\v \x01(\bR\x05dense\"P\n" +
 	"\fMetricWindow\x12\x16\n" +
 	"\x06metric\x18\x01 \x01(\tR\x06metric\x12(\n" +
 	"\x06window\x18\x02 \x01(\v2\x10.liana.v1.WindowR\x06window\"G\n" +
 	"\aListTop\x12&\n" +
 	"\x04list\x18\x01 \x01(\v2\x12.liana.v1.ListKindR\x04list\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"\x86\x03\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\x9c\x03\n" +
 	"\x13GetVerticesResponse\x12-\n" +
 	"\x06counts\x18\x01 \x03(\v2\x15.liana.v1.ValueColumnR\x06counts\x12/\n" +
 	"\ametrics\x18\x02 \x03(\v2\x15.liana.v1.ValueColumnR\ametrics\x12=\n" +
@@ -4052,7 +4085,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"top_labels\x18\x05 \x03(\v2\x16.liana.v1.LabelsColumnR\ttopLabels\x12D\n" +
 	"\x10newest_neighbors\x18\x06 \x03(\v2\x19.liana.v1.NeighborsColumnR\x0fnewestNeighbors\x12=\n" +
-	"\x0emetric_windows\x18\a \x03(\v2\x16.liana.v1.WindowColumnR\rmetricWindows\"S\n" +
+	"\x0emetric_windows\x18\a \x03(\v2\x16.liana.v1.WindowColumnR\rmetricWindows\x12\x14\n" +
+	"\x05dense\x18\b \x01(\fR\x05dense\"S\n" +
 	"\fWindowColumn\x12\x16\n" +
 	"\x06values\x18\x01 \x03(\x03R\x06values\x12+\n" +
 	"\x05range\x18\x02 \x01(\v2\x15.liana.v1.PeriodRangeR\x05range\"%\n" +

@@ -2384,6 +2384,16 @@ func (m *GetVerticesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Dense {
+		i--
+		if m.Dense {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x58
+	}
 	if len(m.MetricWindows) > 0 {
 		for iNdEx := len(m.MetricWindows) - 1; iNdEx >= 0; iNdEx-- {
 			size, err := m.MetricWindows[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
@@ -2620,6 +2630,13 @@ func (m *GetVerticesResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if len(m.Dense) > 0 {
+		i -= len(m.Dense)
+		copy(dAtA[i:], m.Dense)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Dense)))
+		i--
+		dAtA[i] = 0x42
 	}
 	if len(m.MetricWindows) > 0 {
 		for iNdEx := len(m.MetricWindows) - 1; iNdEx >= 0; iNdEx-- {
@@ -4499,6 +4516,9 @@ func (m *GetVerticesRequest) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
+	if m.Dense {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -4583,6 +4603,10 @@ func (m *GetVerticesResponse) SizeVT() (n int) {
 			l = e.SizeVT()
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	l = len(m.Dense)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -12138,6 +12162,26 @@ func (m *GetVerticesRequest) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 11:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Dense", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Dense = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -12648,6 +12692,40 @@ func (m *GetVerticesResponse) UnmarshalVT(dAtA []byte) error {
 			m.MetricWindows = append(m.MetricWindows, &WindowColumn{})
 			if err := m.MetricWindows[len(m.MetricWindows)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
+			}
+			iNdEx = postIndex
+		case 8:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Dense", wireType)
+			}
+			var byteLen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				byteLen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if byteLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + byteLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Dense = append(m.Dense[:0], dAtA[iNdEx:postIndex]...)
+			if m.Dense == nil {
+				m.Dense = []byte{}
 			}
 			iNdEx = postIndex
 		default:
