@@ -3,6 +3,8 @@ package peer
 import (
 	"net"
 	"sync"
+
+	"github.com/lianadb/liana/proto/rawio"
 )
 
 // Disconnect closes the port and all connections that it has accepted, without waiting for their calls. It reports
@@ -34,7 +36,7 @@ func (l *closingListener) Accept() (net.Conn, error) {
 		return nil, net.ErrClosed
 	}
 
-	c := &closingConn{conn, l}
+	c := &closingConn{rawio.Wrap(conn), l}
 	l.conns[c] = true
 	return c, nil
 }

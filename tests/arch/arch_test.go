@@ -123,6 +123,7 @@ var owners = []owner{
 	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"tests/..."}},
 	{"github.com/google/btree", []string{"..."}, nil},
 	{"github.com/cespare/xxhash/v2", []string{"..."}, nil},
+	{"golang.org/x/net", nil, []string{"server/internal/connlimit"}},
 	{"golang.org/x/sync", []string{"..."}, nil},
 	{"golang.org/x/text", []string{"cmd/liana/internal/migrate/datafile"}, nil},
 	{"golang.org/x/time", []string{"..."}, nil},
