@@ -21,6 +21,9 @@ import (
 // maxVisitedLabels limits the distinct labels that one Lookup call ranks, summed over its lists.
 const maxVisitedLabels = 1_000_000
 
+// typicalLabelBytes is the encoded size of a short label and its count.
+const typicalLabelBytes = 10
+
 func errTooManyLabels() error {
 	limit := fmt.Sprintf("lists with %d distinct labels in total, or %d with a time window",
 		maxVisitedLabels, maxVisitedLabels/edgelist.WindowCost)
