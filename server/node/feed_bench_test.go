@@ -57,7 +57,13 @@ const (
 // The last line compares the last value of -cpu with one core. Select rounds with -bench 'Pages/round=[1-3]$'.
 func BenchmarkPages(b *testing.B) {
 	n := startFeedNodeForPages(b)
-	frames := encodePageFrames(b)
+	like, err := n.AddEdge(b.Context(), &pb.AddEdgeRequest{
+		Edge: &pb.Edge{Src: feedVertex("user:1"), Type: "like", Dst: feedVertex("note:1")},
+	})
+	if err != nil {
+		b.Fatal(err)
+	}
+	frames := encodePageFrames(b, like.Token)
 
 	warmUp := openPageStream(b, n)
 	for _, frame := range slices.Concat(frames, frames) {
@@ -223,7 +229,7 @@ const (
 )
 
 // encodePageFrames returns frames of GetVertices calls, whose call IDs are not set yet.
-func encodePageFrames(b *testing.B) [][]byte {
+func encodePageFrames(b *testing.B, token string) [][]byte {
 	const method = pb.Graph_GetVertices_FullMethodName
 	incoming := func(edgeType string) *pb.ListKind { return &pb.ListKind{Type: edgeType, Direction: pb.Direction_IN} }
 
@@ -243,6 +249,8 @@ func encodePageFrames(b *testing.B) [][]byte {
 			Viewer:         &pb.Vertex{Type: "user", Id: pb.FormatID(randomUser(rng))},
 			ViewerEdges:    []string{"like", "favorite", "reaction"},
 			IncludeDetails: true,
+			Consistency:    &pb.Consistency{Token: token},
+			Dense:          true,
 		})
 		if err != nil {
 			b.Fatal(err)

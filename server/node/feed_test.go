@@ -163,11 +163,18 @@ func (m *feedModel) request() *pb.GetVerticesRequest {
 	return req
 }
 
-// check sends req and compares the response with the model.
+// check sends req in a random form, and compares the response with the model.
 func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) {
 	t.Helper()
 	var resp *pb.GetVerticesResponse
+	req.Dense = m.rng.IntN(2) == 0
 	untilSuccess(t, func() (err error) { resp, err = n.GetVertices(t.Context(), req); return err })
+	if req.Dense {
+		if err := resp.Expand(req.DenseShape()); err != nil {
+			t.Fatalf("%v: %v", req, err)
+		}
+	}
+
 	want := &pb.GetVerticesResponse{Token: resp.Token}
 	var names []string
 	for i := range req.Vertices.Len() {
@@ -187,6 +194,13 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 			column.Values = append(column.Values, m.metrics[[2]string{name, metric}])
 		}
 		want.Metrics = append(want.Metrics, column)
+	}
+	for i, window := range req.MetricWindows { // Each window covers all increments.
+		column := &pb.WindowColumn{Range: resp.MetricWindows[i].Range}
+		for _, name := range names {
+			column.Values = append(column.Values, m.metrics[[2]string{name, window.Metric}])
+		}
+		want.MetricWindows = append(want.MetricWindows, column)
 	}
 	for _, edgeType := range req.ViewerEdges {
 		column := &pb.ViewerEdgeColumn{}

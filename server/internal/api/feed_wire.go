@@ -55,7 +55,7 @@ const (
 )
 
 // A feedCall is the state of one multiplexed GetVertices call. It is pooled, and it keeps the queries of the
-// calls that used it most recently, so that a call with the same shape need not decode and resolve it again.
+// calls that used it most recently, so that a call with the same shape need not decode and compile it again.
 type feedCall struct {
 	handle grpc.UnaryHandler // serves query
 
@@ -128,11 +128,19 @@ func (c *feedCall) queryOf(shape []byte) (*feedQuery, error) {
 type feedParts struct {
 	shape []byte // an encoded GetVerticesRequest without the following fields
 
-	ids       []string
 	packedIDs []uint64
-	viewerID  string
-	token     string
+
+	// The string fields are parts of text, so that all of them share one allocation.
+	text     []byte
+	idSpans  []textSpan
+	viewerID textSpan
+	token    textSpan
+
+	ids []string // the memory of the request's field
 }
+
+// A textSpan locates a string in feedParts.text.
+type textSpan struct{ start, end int }
 
 // Protobuf field numbers. FuzzFeedCallDecode compares their use with the generated decoder.
 const (
@@ -153,6 +161,8 @@ const (
 func (p *feedParts) split(request []byte) error {
 	*p = feedParts{
 		shape:     p.shape[:0],
+		text:      p.text[:0],
+		idSpans:   p.idSpans[:0],
 		ids:       p.ids[:0],
 		packedIDs: p.packedIDs[:0],
 	}
@@ -205,36 +215,50 @@ func (p *feedParts) addNested(parent protowire.Number, f *wireField) (err error)
 	case parent == fieldVertices && f.number == fieldVerticesPackedIDs && isPackable:
 		p.packedIDs, err = f.appendFixed64s(p.packedIDs)
 	case parent == fieldVertices && f.number == fieldVerticesIDs && isBytes:
-		var id string
-		id, err = f.text()
-		p.ids = append(p.ids, id)
+		var id textSpan
+		id, err = p.addText(f.value)
+		p.idSpans = append(p.idSpans, id)
 	case parent == fieldViewer && f.number == fieldViewerID && isBytes:
-		p.viewerID, err = f.text()
+		p.viewerID, err = p.addText(f.value)
 	case parent == fieldConsistency && f.number == fieldConsistencyToken && isBytes:
-		p.token, err = f.text()
+		p.token, err = p.addText(f.value)
 	default:
 		p.keep(parent, f.encoded)
 	}
 	return err
 }
 
+func (p *feedParts) addText(value []byte) (textSpan, error) {
+	if !utf8.Valid(value) {
+		return textSpan{}, errors.New("a string field contains invalid UTF-8")
+	}
+
+	start := len(p.text)
+	p.text = append(p.text, value...)
+	return textSpan{start, len(p.text)}, nil
+}
+
 // keep appends field number parent to the shape, with the given encoded content.
 func (p *feedParts) keep(parent protowire.Number, nested []byte) {
-	p.shape = protowire.AppendTag(p.shape, parent, protowire.BytesType)
-	p.shape = protowire.AppendBytes(p.shape, nested)
+	p.shape = appendBytesField(p.shape, parent, nested)
 }
 
 // fill sets the fields of req that the shape lacks. req must have been decoded from p.shape.
 func (p *feedParts) fill(req *pb.GetVerticesRequest) {
+	text := string(p.text)
+	for _, id := range p.idSpans {
+		p.ids = append(p.ids, text[id.start:id.end])
+	}
+
 	if v := req.Vertices; v != nil {
 		v.Ids = p.ids
 		v.PackedIds = p.packedIDs
 	}
 	if req.Viewer != nil {
-		req.Viewer.Id = p.viewerID
+		req.Viewer.Id = text[p.viewerID.start:p.viewerID.end]
 	}
 	if req.Consistency != nil {
-		req.Consistency.Token = p.token
+		req.Consistency.Token = text[p.token.start:p.token.end]
 	}
 }
 
@@ -268,13 +292,6 @@ func (f *wireField) consume(b *[]byte) error {
 	f.encoded = (*b)[:tagBytes+valueBytes]
 	*b = rest[valueBytes:]
 	return nil
-}
-
-func (f *wireField) text() (string, error) {
-	if !utf8.Valid(f.value) {
-		return "", errors.New("a string field contains invalid UTF-8")
-	}
-	return string(f.value), nil
 }
 
 func (f *wireField) appendFixed64s(dst []uint64) ([]uint64, error) {

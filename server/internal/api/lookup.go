@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -34,7 +35,7 @@ type lookupBatch struct {
 	window  graph.Window // applies to edge counts
 	now     int64        // the time by which windows of metrics are resolved, or 0 until the first
 	results []graph.LookupResult
-	feed    feedBuffers
+	page    feedPage
 }
 
 // newBatch returns an empty batch, which the caller must release.
@@ -73,22 +74,28 @@ type listLookup struct {
 	label string
 }
 
-// addList adds the lookups that read the given variants of a vertex's list. There is one for each variant,
+// of returns the lookups that read the given variants of a vertex's list. There is one for each variant,
 // except that a single LookupTopLabels reads all of them.
+func (l listLookup) of(variants []*graph.EdgeTypeDef, id uint64) iter.Seq[graph.Lookup] {
+	return func(yield func(graph.Lookup) bool) {
+		for _, def := range variants {
+			q := graph.Lookup{Kind: l.kind, List: def.ForwardList(id), Key: l.label, Limit: l.limit}
+			if l.dir == graph.In {
+				q.List = def.InverseList(id)
+			}
+
+			q.AllVariants = l.kind == graph.LookupTopLabels && len(variants) > 1
+			if !yield(q) || q.AllVariants {
+				return
+			}
+		}
+	}
+}
+
+// addList adds the lookups that read the given variants of a vertex's list.
 func (b *lookupBatch) addList(l listLookup, variants []*graph.EdgeTypeDef, id uint64) {
-	for _, def := range variants {
-		q := b.next(l.kind)
-		q.Key = l.label
-		q.Limit = l.limit
-		if l.dir == graph.In {
-			q.List = def.InverseList(id)
-		} else {
-			q.List = def.ForwardList(id)
-		}
-		if l.kind == graph.LookupTopLabels {
-			q.AllVariants = len(variants) > 1
-			return
-		}
+	for q := range l.of(variants, id) {
+		b.qs = append(b.qs, q)
 	}
 }
 

@@ -57,7 +57,7 @@ func checkPeriodReads(field string, periods, limit int) error {
 }
 
 // addMetricWindows adds the lookups of the field metric_windows, and sets p.ranges.
-func (p *feedPlan) addMetricWindows(windows []*pb.MetricWindow) error {
+func (p *feedPage) addMetricWindows(windows []*pb.MetricWindow) error {
 	periods := 0
 	for i, w := range windows {
 		r, err := p.addMetricWindow(i, w)
@@ -76,13 +76,13 @@ func (p *feedPlan) addMetricWindows(windows []*pb.MetricWindow) error {
 
 // addMetricWindow adds a column for each requested vertex type that has the metric. If none has it, any other type
 // provides the range.
-func (p *feedPlan) addMetricWindow(column int, w *pb.MetricWindow) (covered *pb.PeriodRange, _ error) {
+func (p *feedPage) addMetricWindow(column int, w *pb.MetricWindow) (covered *pb.PeriodRange, _ error) {
 	refs := p.sc.metricsNamed(w.GetMetric())
 	if len(refs) == 0 {
 		return nil, unknownNameError("metric", w.GetMetric(), "metric", p.sc.allMetricNames())
 	}
 
-	isAbsent := func(c graph.CounterRef) bool { return p.group(c.Vertex.Type) == nil }
+	isAbsent := func(c graph.CounterRef) bool { return !slices.Contains(p.types, c.Vertex.Type) }
 	if requested := slices.DeleteFunc(slices.Clone(refs), isAbsent); len(requested) > 0 {
 		refs = requested
 	} else {
@@ -102,7 +102,10 @@ func (p *feedPlan) addMetricWindow(column int, w *pb.MetricWindow) (covered *pb.
 		}
 
 		covered = r
-		p.addColumn(column, ref.Vertex.Type, q)
+		if group := slices.Index(p.types, ref.Vertex.Type); group >= 0 {
+			target := feedTarget{kind: q.Kind, group: group, column: p.shape.Counts + p.shape.Metrics + column}
+			p.addStep(&feedStep{feedTarget: target, lookup: q}, 0)
+		}
 	}
 	return covered, nil
 }
