@@ -116,6 +116,9 @@ func (r *recorder) respond(rpc string, req, resp proto.Message) proto.Message {
 			column.Details = nil // A missing edge has none.
 		}
 	}
+	if req, ok := req.(*pb.GetVerticesRequest); ok {
+		encodePage(resp.(*pb.GetVerticesResponse), req)
+	}
 	return resp
 }
 
@@ -209,6 +212,59 @@ func matchRequest(resp, req proto.Message) {
 		repeat(&resp.(*pb.GetCounterResponse).Counters, max(1, len(req.Metrics)))
 	case *pb.BatchGetCountersRequest:
 		repeat(&resp.(*pb.BatchGetCountersResponse).Counters, len(req.Counters))
+	}
+}
+
+// encodePage moves the columns of a page to its dense form, if the request asks for that.
+func encodePage(resp *pb.GetVerticesResponse, req *pb.GetVerticesRequest) {
+	resp.Dense = nil
+	if !req.Dense {
+		return
+	}
+
+	var table pb.DenseTable
+	shape := req.DenseShape()
+	table.Reset(shape)
+	for i, column := range slices.Concat(resp.Counts, resp.Metrics) {
+		copy(table.Values(i), column.Values)
+	}
+	for i, column := range resp.MetricWindows {
+		copy(table.Values(shape.Counts+shape.Metrics+i), column.Values)
+		resp.MetricWindows[i] = &pb.WindowColumn{Range: column.Range}
+	}
+	for i, column := range resp.TopLabels {
+		encodeLabels(table.Labels(i), column)
+	}
+
+	for i, column := range resp.ViewerEdges {
+		for row, exists := range column.Exists {
+			if exists {
+				table.Edges(i).Set(row)
+			}
+		}
+		if shape.Details {
+			_ = table.AddDetails(i, func(row int, buf []byte) (int64, []byte, error) {
+				edge := column.DetailsByRow()[row]
+				rest := &pb.EdgeDetails{Properties: edge.Properties, Labels: edge.Labels, ExpireAt: edge.ExpireAt}
+				buf, err := proto.MarshalOptions{}.MarshalAppend(buf, rest)
+				return edge.Time, buf, err
+			})
+		}
+	}
+
+	resp.Dense = table.Append(nil)
+	resp.Counts, resp.Metrics, resp.TopLabels, resp.ViewerEdges = nil, nil, nil, nil
+}
+
+func encodeLabels(out *pb.DenseLabelsBuilder, column *pb.LabelsColumn) {
+	for _, name := range column.Labels {
+		out.AddName(name)
+	}
+	for row, other := range column.Other {
+		for i := column.Offsets[row]; i < column.Offsets[row+1]; i++ {
+			out.AddPair(int(column.LabelIndexes[i]), column.Counts[i])
+		}
+		out.EndRow(other)
 	}
 }
 
