@@ -23,6 +23,9 @@ type Callers struct {
 	held []heldStream
 }
 
+// Idle reports whether no call is pending.
+func (c *Callers) Idle() bool { return c.active.Load() == 0 }
+
 // heldStream is a stream that must be woken when Callers.resumed reaches until.
 type heldStream struct {
 	stream *clientStream

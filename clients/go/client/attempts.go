@@ -20,14 +20,14 @@ const (
 	quickAttempts     = 6
 )
 
-// attemptSet holds the attempts that wait for a response. The monitor ages them, so they need no timers.
+// attemptSet holds the attempts that wait for a response, except those that have only just started on a stream. The
+// monitor ages them, so they need no timers.
 //
 // Behind a proxy that balances calls, one socket reaches several nodes, and it does not fall silent when one of
 // them is paused. A lost probe reveals this, and the cluster then counts as partly down for a minute. Only during
 // that time are slow attempts abandoned and retried, because doing so on direct connections would feed an overload.
 type attemptSet struct {
 	downTicks atomic.Int64 // how much longer the cluster counts as partly down; only the monitor changes it
-	pool      sync.Pool
 
 	mu      sync.Mutex
 	waiting []*attempt
@@ -36,9 +36,9 @@ type attemptSet struct {
 // attemptConfig describes an attempt to the monitor.
 type attemptConfig struct {
 	channel *channel
-	quiet   int                     // the ticks for which no response is expected
-	limit   int                     // the further ticks after which the attempt may be abandoned, or 0 for never
-	cancel  context.CancelCauseFunc // optional
+	quiet   int // the ticks for which no response is expected
+	limit   int // the further ticks after which the attempt may be abandoned, or 0 for never
+	cancel  context.CancelCauseFunc
 }
 
 type attempt struct {
@@ -46,17 +46,12 @@ type attempt struct {
 	index     int // in attemptSet.waiting
 	ticks     int
 	abandoned bool
-	abandon   chan struct{} // closed when abandoned is set
 }
 
 // begin adds an attempt, which the caller must pass to end.
 func (s *attemptSet) begin(cfg attemptConfig) *attempt {
-	a, ok := s.pool.Get().(*attempt)
-	if !ok {
-		a = &attempt{abandon: make(chan struct{})}
-	}
-	a.attemptConfig = cfg
-	a.ticks = 0
+	a := &attempt{attemptConfig: cfg}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a.index = len(s.waiting)
@@ -66,15 +61,12 @@ func (s *attemptSet) begin(cfg attemptConfig) *attempt {
 
 func (s *attemptSet) end(a *attempt) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	last := len(s.waiting) - 1
 	s.waiting[last].index = a.index
 	s.waiting[a.index] = s.waiting[last]
 	s.waiting[last] = nil
 	s.waiting = s.waiting[:last]
-	s.mu.Unlock()
-	if !a.abandoned {
-		s.pool.Put(a)
-	}
 }
 
 // hasSlow reports whether an attempt on ch has waited long enough to look for a paused node.
@@ -125,10 +117,7 @@ func (s *attemptSet) tick() {
 			continue
 		}
 		a.abandoned = true
-		close(a.abandon)
-		if a.cancel != nil {
-			a.cancel(callmux.ErrAbandoned)
-		}
+		a.cancel(callmux.ErrAbandoned)
 	}
 }
 

@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/protobuf/proto"
+	"github.com/lianadb/liana/proto/callmux"
 )
 
 // A hedge is a second request for a slow read, sent to another node. See Dean and Barroso, "The Tail at Scale".
 const (
 	// A read is slow after hedgeFactor times the average latency of its method, but not before minHedgeDelay.
 	hedgeFactor   = 3
-	minHedgeDelay = 20 * time.Millisecond
+	minHedgeDelay = callmux.SlowAfter
 	// The moving average starts at initialLatency and covers about latencySamples reads.
 	initialLatency = 30 * time.Millisecond
 	latencySamples = 32
@@ -72,55 +72,48 @@ func (c *call) canHedge() bool {
 	return c.latency != nil && !c.conn.cfg.DisableRetries && !c.hasOptions()
 }
 
-// invokeHedged sends a read to c.node, and also to another node if it is slow. The first request decides the
-// result, unless the hedge succeeds before it ends. Neither request uses req after invokeHedged returns.
-func (c *call) invokeHedged(ctx context.Context, start time.Time, req, reply any) (sent bool, err error) {
+// finishHedged is like finish, but also sends the read to another node once it is slow. The first request decides the
+// result, unless the hedge succeeds before it ends. The hedge has ended when finishHedged returns.
+func (u *unaryCall) finishHedged(ctx context.Context, start time.Time) callmux.Result {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	var hedge struct {
-		done  sync.WaitGroup
-		reply proto.Message
+		done      sync.WaitGroup
+		result    callmux.Result
+		succeeded bool
 	}
 	hedge.done.Add(1)
 
-	out := reply.(proto.Message)
-	replyType := out.ProtoReflect().Type()
-	timer := time.AfterFunc(c.latency.hedgeDelay(), func() {
+	timer := time.AfterFunc(u.latency.hedgeDelay()-time.Since(start), func() {
 		defer hedge.done.Done()
-		response := replyType.New().Interface()
-		if c.hedge(ctx, req, response) {
-			hedge.reply = response
+		if hedge.result, hedge.succeeded = u.hedge(ctx); hedge.succeeded {
 			cancel()
 		}
 	})
 
-	sent, err = c.invoke(ctx, c.node, req, reply)
+	r := u.finish(ctx, u.node, &u.encoded)
 	if !timer.Stop() {
 		cancel()
 		hedge.done.Wait()
 	}
 
-	if err != nil {
-		if hedge.reply == nil {
-			return sent, err
-		}
-		c.conn.ready.nodes.avoid(c.node, time.Now())
-		proto.Reset(out)
-		proto.Merge(out, hedge.reply)
+	if r.Err != nil && hedge.succeeded {
+		u.conn.ready.nodes.avoid(u.node, time.Now())
+		return hedge.result
 	}
-
-	c.latency.observe(time.Since(start))
-	c.conn.hedges.earn()
-	return true, nil
+	return r
 }
 
-// hedge sends a read to a node other than c.node if the budget allows it, and reports whether it succeeded.
-func (c *call) hedge(ctx context.Context, req, reply any) bool {
-	other := c.conn.ready.nodes.pickHedge(listOwner(req), c.node, &c.conn.hedges, time.Now())
+// hedge sends a read to a node other than u.node if the budget allows it.
+func (u *unaryCall) hedge(ctx context.Context) (_ callmux.Result, succeeded bool) {
+	other := u.conn.ready.nodes.pickHedge(listOwner(u.req), u.node, &u.conn.hedges, time.Now())
 	if other == nil {
-		return false
+		return callmux.Result{}, false
 	}
-	_, err := c.invoke(ctx, other, req, reply)
-	return err == nil
+
+	encoded := &callmux.Call{Method: u.name, Request: u.encoded.Request, Traceparent: u.traceparent}
+	u.startOnStream(ctx, other, encoded)
+	r := u.finish(ctx, other, encoded)
+	return r, r.Err == nil
 }

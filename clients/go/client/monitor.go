@@ -69,11 +69,18 @@ func (c *Conn) checkChannel(ctx context.Context, ch *channel) {
 	}
 }
 
+// markUsed records a multiplexed call. ch.nodes.callers counts those, so they do without beginCall.
+func (ch *channel) markUsed() {
+	if ch.idleTicks.Load() != 0 { // Loading is cheaper than storing, because all cores can share the value.
+		ch.idleTicks.Store(0)
+	}
+}
+
 // checkSockets closes the sockets that stay silent while another socket or the witness responds. It reports
 // whether some socket is silent enough to need probes, and whether all are silent enough to need a witness.
 func (ch *channel) checkSockets() (someSilent, allSilent bool) {
 	sockets := ch.monitored()
-	unused := ch.calls.Load() == 0
+	unused := ch.calls.Load() == 0 && ch.nodes.callers.Idle()
 	idle := unused && ch.idleTicks.Add(1) > idleAfterTicks
 
 	responding := ch.witness.answered.Swap(false)

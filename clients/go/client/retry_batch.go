@@ -100,7 +100,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 
 	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
 		req.Mutations = selectItems(all, indexes)
-		if sent, err := w.attempt(ctx, req, reply); err != nil {
+		if sent, err := w.attemptBatch(ctx, req); err != nil {
 			return nil, sent, err
 		}
 		if len(reply.Outcomes) != len(indexes) {
@@ -200,7 +200,7 @@ func (w *writeCall) batchIncrBy(ctx context.Context, req *pb.BatchIncrByRequest,
 
 	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
 		req.Increments = selectItems(all, indexes)
-		if sent, err := w.attempt(ctx, req, reply); err != nil {
+		if sent, err := w.attemptBatch(ctx, req); err != nil {
 			return nil, sent, err
 		}
 		if len(reply.Results) != len(indexes) {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,9 +12,9 @@ import (
 // routeTable remembers which nodes have sent a pb.WriteHint for which slots. A hint contains no address and
 // applies to the connection that carried it, so a server cannot direct the client anywhere else.
 type routeTable struct {
-	hashes sync.Map                // from writeKind to slotHash
-	mu     sync.Mutex              // serializes changes of routes
-	routes atomic.Pointer[[]route] // disjoint; copied on write
+	mu     sync.Mutex                             // serializes changes
+	hashes atomic.Pointer[map[writeKind]slotHash] // nil until a hint has only some slots; copied on write
+	routes atomic.Pointer[[]route]                // disjoint; copied on write
 }
 
 // A route assigns a range of slots to the node with the given network address.
@@ -47,11 +48,14 @@ func source(req any) (kind writeKind, id string) {
 // for all slots applies.
 func (t *routeTable) find(req any) route {
 	first, last := uint32(0), uint32(lastSlot)
-	kind, id := source(req)
-	if hash, ok := t.hashes.Load(kind); ok {
-		first = hash.(slotHash).slot(id)
-		last = first
+	if hashes := t.hashes.Load(); hashes != nil {
+		kind, id := source(req)
+		if hash, ok := (*hashes)[kind]; ok {
+			first = hash.slot(id)
+			last = first
+		}
 	}
+
 	for _, r := range *t.routes.Load() {
 		if r.first <= first && last <= r.last {
 			return r
@@ -80,9 +84,19 @@ func (t *routeTable) update(req any, used route, node string, hint *pb.WriteHint
 	if hint != nil {
 		routes = append(routes, next)
 		if kind, _ := source(req); kind != (writeKind{}) && next.last-next.first < lastSlot {
-			t.hashes.Store(kind, slotHash{hint.Seed, hint.StringIds})
+			t.setHash(kind, slotHash{hint.Seed, hint.StringIds})
 		}
 	}
 
 	t.routes.Store(&routes)
+}
+
+// setHash requires the lock.
+func (t *routeTable) setHash(kind writeKind, hash slotHash) {
+	hashes := map[writeKind]slotHash{}
+	if old := t.hashes.Load(); old != nil {
+		maps.Copy(hashes, *old)
+	}
+	hashes[kind] = hash
+	t.hashes.Store(&hashes)
 }

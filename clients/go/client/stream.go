@@ -118,14 +118,15 @@ func (s *stream) shouldRetry(e *Error) bool {
 }
 
 func (s *stream) SendMsg(m any) error {
-	if req, ok := m.(proto.Message); ok && s.call.readOnly && !s.desc.ClientStreams {
+	req, ok := m.(proto.Message)
+	if ok && s.call.readOnly && !s.desc.ClientStreams {
 		s.request = proto.Clone(req)
 	}
 	err := s.ClientStream.SendMsg(m)
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
 	}
-	e := requestError(m, err)
+	e := requestError(req, proto.Size(req), err)
 	s.finish(e)
 	return e
 }
@@ -159,7 +160,7 @@ func (s *stream) receive(m any) error {
 			return err
 		}
 
-		e := requestError(s.request, err)
+		e := requestError(s.request, proto.Size(s.request), err)
 		if s.request == nil || !s.shouldRetry(e) {
 			return e
 		}

@@ -64,9 +64,10 @@ func (l *tokenList) add(token string) {
 
 func (l *tokenList) replaceLocked(sent uint64, received string) {
 	l.version++
-	l.entries = slices.DeleteFunc(l.entries, func(e tokenEntry) bool { return e.token == received })
+	covered := func(e tokenEntry) bool { return e.version <= sent || e.token == received }
+	l.entries = slices.DeleteFunc(l.entries, covered)
 	l.entries = append(l.entries, tokenEntry{l.version, received})
-	l.discardLocked(sent)
+	l.joinLocked()
 	if len(l.joined) > maxTokenBytes {
 		l.joined = received + tokenSeparator + omittedTokens
 		l.entries = []tokenEntry{{l.version, l.joined}}
@@ -77,11 +78,15 @@ func (l *tokenList) replaceLocked(sent uint64, received string) {
 func (l *tokenList) discard(sent uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.discardLocked(sent)
+	l.entries = slices.DeleteFunc(l.entries, func(e tokenEntry) bool { return e.version <= sent })
+	l.joinLocked()
 }
 
-func (l *tokenList) discardLocked(sent uint64) {
-	l.entries = slices.DeleteFunc(l.entries, func(e tokenEntry) bool { return e.version <= sent })
+func (l *tokenList) joinLocked() {
+	if len(l.entries) == 1 {
+		l.joined = l.entries[0].token
+		return
+	}
 	tokens := convert(l.entries, func(e tokenEntry) string { return e.token })
 	l.joined = strings.Join(tokens, tokenSeparator)
 }

@@ -17,21 +17,22 @@ func InvalidUTF8Field(req proto.Message) string {
 }
 
 // requestError is like fromStatus, but returns an invalid-argument error if gRPC rejected req before
-// any handler saw it. Inspecting requests only after a failure costs successful calls nothing.
-func requestError(req any, err error) *Error {
+// any handler saw it. Inspecting requests only after a failure costs successful calls nothing. sentBytes is
+// the size of the request as it was sent.
+func requestError(req proto.Message, sentBytes int, err error) *Error {
 	e := fromStatus(err)
-	m, ok := req.(proto.Message)
-	if !ok || e.Reason != "" {
+	if req == nil || e.Reason != "" {
 		return e
 	}
 	if e.Code == codes.Internal {
-		if field := InvalidUTF8Field(m); field != "" {
+		if field := InvalidUTF8Field(req); field != "" {
 			return invalidField(field, "valid UTF-8", "must be valid UTF-8")
 		}
 	}
 	// gRPC uses the same text for an oversized response, which does not mean that a write failed.
-	if size, limit := e.exceededSize(); size > 0 && size == proto.Size(m) {
-		return oversizedError(findString(m.ProtoReflect(), func(s string) bool { return len(s) > limit }), size, limit)
+	if size, limit := e.exceededSize(); size > 0 && size == sentBytes {
+		field := findString(req.ProtoReflect(), func(s string) bool { return len(s) > limit })
+		return oversizedError(field, size, limit)
 	}
 	return e
 }
