@@ -17,14 +17,14 @@ from lianadb._call import Call
 from lianadb._errors import BatchError, Code, InvalidError, LianaError, WrongClusterError, invalid, unavailable
 from lianadb._node import TLS
 from lianadb._observer import CallObserver, observe
+from lianadb._page import Page
 from lianadb._pool import Pool
 from lianadb._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
     MemberCount, MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Totals, Traversal, VertexJob,
-    VerticesRejectedError, WindowColumn, WindowSum, WriteResult, absent_edges, count_of, counter_of, details_by_row,
-    edge_of, edge_page_of, incr_results_of, job_of, jobs_of, label_counts_of, lookups_of, member_of, member_page_of,
-    mutation_results_of, neighbors_of, quota_of, range_of, ranking_of, top_labels_of, totals_of, traversal_of,
-    vertex_of,
+    VerticesRejectedError, WindowSum, WriteResult, count_of, counter_of, edge_of, edge_page_of, incr_results_of, job_of,
+    jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of, quota_of, range_of,
+    ranking_of, totals_of, traversal_of, vertex_of,
 )
 from lianadb._retry import Emit
 from lianadb._session import Tracker
@@ -108,7 +108,7 @@ def _feed_template(
     """Encodes the fields that all pages of a feed share. Decoding them is much faster than building them."""
     counts = [pb.ListKind(type=t, direction=pb.IN) for t in incoming] + [pb.ListKind(type=t) for t in outgoing]
     return pb.GetVerticesRequest(
-        vertices=pb.VertexBatch(types=types), counts=counts, metrics=metrics, viewer_edges=edges
+        vertices=pb.VertexBatch(types=types), counts=counts, metrics=metrics, viewer_edges=edges, dense=True
     ).SerializeToString()
 
 
@@ -563,36 +563,26 @@ class _BaseClient:
         for window in metric_windows:
             request.metric_windows.append(to_metric_window(window))
 
-        page = yield from self._call(rpc.GetVertices, request)
+        response = yield from self._call(rpc.GetVertices, request)
+        rows = len(request.vertices.packed_ids) or len(request.vertices.ids)
+        page = Page(request, response, rows)
+        if viewer is None:
+            page.edges = [[False] * rows for _ in viewer_edges]
+            page.details = [[None] * rows for _ in viewer_edges]
 
-        # A slice is the fastest way to copy a repeated field to a list.
-        feed = Feed({}, {}, {}, {}, {}, {}, {}, {}, {})
-        for i, name in enumerate(incoming):
-            feed.incoming[name] = page.counts[i].values[:]
-        for i, name in enumerate(outgoing, len(incoming)):
-            feed.outgoing[name] = page.counts[i].values[:]
-        for i, name in enumerate(metrics):
-            feed.metrics[name] = page.metrics[i].values[:]
-
-        for i, name in enumerate(viewer_edges):
-            column = absent_edges(len(ids)) if viewer is None else page.viewer_edges[i]
-            feed.viewer_edges[name] = column.exists[:]
-            if include_details:
-                feed.edge_details[name] = details_by_row(column)
-
-        if counts:
-            for i, kind in enumerate(counts, len(incoming) + len(outgoing)):
-                feed.counts[kind] = page.counts[i].values[:]
-        if top_labels:
-            for i, kind in enumerate(top_labels):
-                feed.top_labels[kind] = top_labels_of(page.top_labels[i])
-        if newest_neighbors:
-            for i, kind in enumerate(newest_neighbors):
-                feed.newest_neighbors[kind] = neighbors_of(page.newest_neighbors[i])
-        for i, window in enumerate(metric_windows):
-            sums = page.metric_windows[i]
-            feed.metric_windows[window] = WindowColumn(sums.values[:], range_of(sums.range))
-        return feed
+        # The three kinds of counts take their columns in turn. zip stops as soon as it has no more keys.
+        count_columns = iter(page.counts)
+        return Feed(
+            incoming=dict(zip(incoming, count_columns, strict=False)),
+            outgoing=dict(zip(outgoing, count_columns, strict=False)),
+            counts=dict(zip(counts, count_columns, strict=True)),
+            metrics=dict(zip(metrics, page.metrics, strict=True)),
+            viewer_edges=dict(zip(viewer_edges, page.edges, strict=True)),
+            edge_details=dict(zip(viewer_edges, page.details, strict=True)) if include_details else {},
+            top_labels=dict(zip(top_labels or (), page.labels, strict=True)),
+            newest_neighbors=dict(zip(newest_neighbors or (), page.neighbors, strict=True)),
+            metric_windows=dict(zip(metric_windows, page.windows, strict=True)),
+        )
 
     @_operation
     def get_ranking(self, name: str, limit: int = 100) -> Steps[Ranking]:

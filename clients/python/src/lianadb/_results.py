@@ -434,21 +434,10 @@ def lookups_of(response: pb.HasEdgesResponse, with_details: bool) -> EdgeLookups
     return EdgeLookups(response.exists[:], details_by_row(response) if with_details else [])
 
 
-def absent_edges(count: int) -> pb.ViewerEdgeColumn:
-    """Returns the edges of an anonymous visitor."""
-    return pb.ViewerEdgeColumn(exists=[False] * count)
-
-
-def details_by_row(column: pb.HasEdgesResponse | pb.ViewerEdgeColumn) -> list[EdgeDetails | None]:
+def details_by_row(column: pb.HasEdgesResponse) -> list[EdgeDetails | None]:
     """Returns one element per lookup. The server sends details only for the edges that exist."""
     details = (details_of(edge) for edge in column.details)
     return [next(details, None) if exists else None for exists in column.exists]
-
-
-def top_labels_of(column: pb.LabelsColumn) -> list[LabelCounts]:
-    labels, offsets = column.labels[:], column.offsets[:]
-    entries = [(labels[index], count) for index, count in zip(column.label_indexes, column.counts, strict=True)]
-    return [LabelCounts(dict(entries[offsets[i]:offsets[i + 1]]), other) for i, other in enumerate(column.other)]
 
 
 def neighbors_of(column: pb.NeighborsColumn) -> list[list[Vertex]]:
