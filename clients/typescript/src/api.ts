@@ -7,9 +7,10 @@ import * as counters from "./gen/liana/v1/counters";
 import * as graph from "./gen/liana/v1/graph";
 import type * as sets from "./gen/liana/v1/sets";
 import type { ReachedVertex, TraverseEnd, TraverseRequest, TraverseResponse } from "./gen/liana/v1/traverse";
-import type { Edge, LabelCounts, PeriodRange, Vertex, VertexBatch } from "./gen/liana/v1/types";
+import type { Edge, LabelCounts, VertexBatch } from "./gen/liana/v1/types";
 import * as jobs from "./gen/liana/v1/vertex";
 import { type Id, type Input, vertex } from "./input";
+import { readPage, toWindowSum } from "./page";
 import {
   type Counter,
   type EdgeDetails,
@@ -28,13 +29,13 @@ import {
   toMember,
   toRanking,
   type Totals,
+  type VertexData,
   type VertexJob,
   type WatchResponse,
   type WindowSum,
   type WithQuota,
   withQuota,
 } from "./results";
-import { toDate } from "./time";
 import type { Tracker } from "./tracker";
 
 /** A vertex as an argument. */
@@ -71,19 +72,6 @@ export type MetricWindow = { readonly metric: string; readonly lastMs?: number |
 export type MutationResult = WithQuota<{ changed: boolean; previousLabel: string }>;
 /** The result of an increment. `changed` is false if the sum would have crossed a bound. */
 export type IncrementResult = WithQuota<{ value: bigint; changed: boolean }>;
-
-/** One row of a feed page. Each array is parallel to the field of the query that requested it. */
-export interface VertexData {
-  counts: bigint[];
-  metrics: bigint[];
-  metricWindows: WindowSum[];
-  /** Whether the viewer has an edge of each type to the vertex. All are false if the query has no viewer. */
-  viewerEdges: boolean[];
-  /** Parallel to `viewerEdges` if the query sets `includeDetails`, and otherwise empty. A missing edge is undefined. */
-  edgeDetails: (EdgeDetails | undefined)[];
-  topLabels: LabelCounts[];
-  newestNeighbors: Vertex[][];
-}
 
 /** The fields of a generated request, without those that the client or another argument sets, and the call options. */
 export type Query<Request, Without extends string = never> = Input<Omit<Request, Without | "consistency">> &
@@ -309,31 +297,36 @@ export class Api {
   /** Returns a feed page: one row for each of up to 1,000 vertices, in the same order. `viewer` is optional. */
   async getVertices(
     vertices: readonly VertexInput[],
-    query: Query<graph.GetVerticesRequest, "vertices" | "metricWindows"> & {
+    query: Query<graph.GetVerticesRequest, "vertices" | "metricWindows" | "dense"> & {
       readonly metricWindows?: readonly MetricWindow[] | undefined;
     },
   ): Promise<VertexData[]> {
     if (vertices.length === 0) return [];
     const batch = vertexBatch(vertices);
-    const input = { vertices: batch, ...query, metricWindows: query.metricWindows?.map(resolveWindow) };
+    const input = { vertices: batch, ...query, metricWindows: query.metricWindows?.map(resolveWindow), dense: true };
     if (!query.viewer) input.viewerEdges = [];
-    const page = await this.#read(graphRpc.getVertices, input);
 
-    if (!query.viewer) {
-      const none = { exists: batch.ids.map(() => false), details: [] };
-      page.viewerEdges = (query.viewerEdges ?? []).map(() => none);
+    // The caller may change its arrays while the call is in flight.
+    const anonymousEdges = query.viewer ? 0 : (query.viewerEdges?.length ?? 0);
+    const shape = {
+      rows: vertices.length,
+      counts: input.counts?.length ?? 0,
+      metrics: input.metrics?.length ?? 0,
+      metricWindows: input.metricWindows?.length ?? 0,
+      viewerEdges: input.viewerEdges?.length ?? 0,
+      topLabels: input.topLabels?.length ?? 0,
+      newestNeighbors: input.newestNeighbors?.length ?? 0,
+      includeDetails: Boolean(input.includeDetails),
+    };
+    const rows = readPage(await this.#read(graphRpc.getVertices, input), shape);
+
+    for (let column = 0; column < anonymousEdges; column++) {
+      for (const row of rows) {
+        row.viewerEdges.push(false);
+        if (shape.includeDetails) row.edgeDetails.push(undefined);
+      }
     }
-
-    const details = query.includeDetails ? page.viewerEdges.map(detailsByRow) : [];
-    return batch.ids.map((_, i) => ({
-      counts: page.counts.map(({ values }) => at(values, i)),
-      metrics: page.metrics.map(({ values }) => at(values, i)),
-      metricWindows: page.metricWindows.map(({ values, range }) => toWindowSum(at(values, i), range)),
-      viewerEdges: page.viewerEdges.map(({ exists }) => at(exists, i)),
-      edgeDetails: details.map((column) => column[i]),
-      topLabels: page.topLabels.map((column) => labelsAt(column, i)),
-      newestNeighbors: page.newestNeighbors.map(({ values }) => at(values, i).vertices),
-    }));
+    return rows;
   }
 
   /** Returns the top of a ranking, without hidden vertices. It is up to 10 seconds old, even in a session. */
@@ -586,26 +579,10 @@ function resolveWindow({ lastMs, window = {}, ...rest }: MetricWindow): Input<gr
   return { ...rest, window: { ...window, since: new Date(Date.now() - lastMs) } };
 }
 
-function toWindowSum(value: bigint, range: PeriodRange | undefined): WindowSum {
-  if (!range) throw malformed();
-  return {
-    value,
-    range: { since: toDate(range.since), until: toDate(range.until), stepMs: Number(range.step) / 1000 },
-  };
-}
-
 /** Returns one element per lookup. The server sends details only for the edges that exist. */
-function detailsByRow({ exists, details }: graph.ViewerEdgeColumn): (EdgeDetails | undefined)[] {
+function detailsByRow({ exists, details }: graph.HasEdgesResponse): (EdgeDetails | undefined)[] {
   let next = 0;
   return exists.map((found) => (found ? toEdgeDetails(at(details, next++)) : undefined));
-}
-
-function labelsAt({ labels, offsets, labelIndexes, counts, other }: graph.LabelsColumn, row: number): LabelCounts {
-  const top = [];
-  for (let i = at(offsets, row); i < at(offsets, row + 1); i++) {
-    top.push({ label: at(labels, at(labelIndexes, i)), count: at(counts, i) });
-  }
-  return { top, other: at(other, row) };
 }
 
 /** Makes a job call for a list of vertices, which the response names by their indexes. */

@@ -44,6 +44,7 @@ export type {
   SetPage,
   StoredEdge,
   Totals,
+  VertexData,
   VertexJob,
   WatchResponse,
   WindowSum,

@@ -4,7 +4,7 @@ import type * as changes from "./gen/liana/v1/changes";
 import type * as counters from "./gen/liana/v1/counters";
 import type * as graph from "./gen/liana/v1/graph";
 import type * as sets from "./gen/liana/v1/sets";
-import type { Edge, QuotaStatus as QuotaMessage, Vertex } from "./gen/liana/v1/types";
+import type { Edge, LabelCounts, QuotaStatus as QuotaMessage, Vertex } from "./gen/liana/v1/types";
 import type * as jobs from "./gen/liana/v1/vertex";
 import { type PreciseDate, toDate } from "./time";
 
@@ -60,6 +60,19 @@ export type Change = With<
  * reads their effects.
  */
 export type WatchResponse = With<changes.WatchResponse, { changes: Change[] }>;
+
+/** One row of a feed page. Each array is parallel to the field of the query that requested it. */
+export interface VertexData {
+  counts: bigint[];
+  metrics: bigint[];
+  metricWindows: WindowSum[];
+  /** Whether the viewer has an edge of each type to the vertex. All are false if the query has no viewer. */
+  viewerEdges: boolean[];
+  /** Parallel to `viewerEdges` if the query sets `includeDetails`, and otherwise empty. A missing edge is undefined. */
+  edgeDetails: (EdgeDetails | undefined)[];
+  topLabels: LabelCounts[];
+  newestNeighbors: Vertex[][];
+}
 
 function dateUnlessZero(micros: bigint): OptionalDate {
   return micros === 0n ? undefined : toDate(micros);
