@@ -64,6 +64,8 @@ func (f *importFlags) registerCounters(cmd *cobra.Command) {
 		"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
 	cmd.Flags().StringVar(&f.PeriodsSince, "periods-since", "",
 		"for the totals of a metric with periods, the first `DAY` of the periods that you have imported")
+	cmd.Flags().BoolVar(&f.AllowEmptyPeriods, "allow-empty-periods", false,
+		"with --periods-since, do not check that the cluster has a value in each of those periods")
 }
 
 // validate completes the options, or returns a usage error.

@@ -72,7 +72,7 @@ func TestImportedTotalLeavesNoWindowThatOmitsIt(t *testing.T) {
 	setSince(eastDate(10))
 	n.Want(line, "error:(?s).*counts in no period")
 	n.Run(fmt.Sprint("counter incr note:b views 1 --time ", eastDay(10).UnixMicro()))
-	n.Want(line+" --periods-since "+eastDate(10), "created 1")
+	n.Want(line+" --periods-since "+eastDate(10)+" --allow-empty-periods", "created 1")
 
 	setSince(eastDate(-1))
 	n.Want(line, "existing 1")

@@ -143,8 +143,8 @@ func TestImportFileOfDailyViews(t *testing.T) {
 	}
 
 	// The sum of all days is the total, which must not count as the views of today.
-	run(rows, "--columns vertex_id=note,value=n --ignore-columns date --duplicates sum --periods-since "+eastDate(40)).
-		Expect(t, 0)
+	run(rows, "--columns vertex_id=note,value=n --ignore-columns date --duplicates sum --allow-empty-periods "+
+		"--periods-since "+eastDate(40)).Expect(t, 0)
 	want[0] = 123
 	n.WantSeries("note", "a", "views", want)
 

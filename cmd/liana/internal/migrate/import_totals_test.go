@@ -66,12 +66,21 @@ func TestPeriodsSinceNeedsTheDaysFirst(t *testing.T) {
 	}
 	n.Want("counter get note:a views", "views +0 ")
 
+	// Some of the days are not enough, unless the user knows that the others were empty.
 	n.Run(days)
-	n.Want(totals, "created 1")
+	n.Want(totals, `error:.*no value in \d+ of its \d+ earlier periods.*--allow-empty-periods`)
+	n.Want(totals+" --allow-empty-periods", "created 1")
+
+	// The current period has a value too, so the import also succeeds if that period has just ended.
+	for age := range 33 {
+		n.Run(fmt.Sprint("counter incr note:b views 1 --time ", eastDay(age).UnixMicro()))
+	}
+	n.Want(totals, "existing 1")
 	n.Want("counter get note:a views --since -5d", `Z +20\n`)
 
 	// Only an admin can search the periods.
 	_, admin := n.CreateKey("ops --role admin")
 	_, writer := n.CreateKey("app --role write" + admin)
-	clitest.Run(strings.Fields(totals+writer+" --addr "+n.Addr)...).Expect(t, 0, "warning: 1 row: ", "admin role")
+	n.Want(totals+writer, "error:.*admin role")
+	n.Want(totals+writer+" --allow-empty-periods", "existing 1")
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -22,7 +23,7 @@ import (
 
 // CheckTotals returns a source that fails at a total if its metric would answer a window that omits a part of it.
 // since is the value of --periods-since. If it is empty, the periods start when an export says, and otherwise with the
-// current one. Unless target is nil, it must already have some of the periods that since promises.
+// current one. Unless target is nil, it must already have a value in each of the periods that since promises.
 func CheckTotals(source Source, schema *graph.Schema, since string, target *Target) Source {
 	return totalsSource{source, schema, since, target}
 }
@@ -36,7 +37,7 @@ type totalsSource struct {
 
 func (s totalsSource) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {
 	rows, err := s.Source.Rows(ctx, after, pageRows)
-	return totalsReader{rows, s, time.Now(), make(map[string]string)}, err
+	return totalsReader{rows, s, time.Now(), make(map[string]bool)}, err
 }
 
 type totalsReader struct {
@@ -44,8 +45,8 @@ type totalsReader struct {
 	source totalsSource
 	// start is when the import started, which must not fail just because a period ends.
 	start time.Time
-	// checked holds the names of the metrics that have passed checkDays, each with a warning for its rows or "".
-	checked map[string]string
+	// checked holds the names of the metrics that have passed checkDays.
+	checked map[string]bool
 }
 
 func (r totalsReader) Next(ctx context.Context) (Row, error) {
@@ -53,12 +54,12 @@ func (r totalsReader) Next(ctx context.Context) (Row, error) {
 	if err != nil || row.Vanished || row.Counter == nil || row.Counter.Ref.Period != nil {
 		return row, err
 	}
-	return row, r.check(ctx, &row)
+	return row, r.check(ctx, row)
 }
 
 // check returns no row error, because --policy skip must not skip every total.
-func (r totalsReader) check(ctx context.Context, row *Row) (err error) {
-	name, ps := periodParser{schema: r.source.schema}.metricOf(row)
+func (r totalsReader) check(ctx context.Context, row Row) (err error) {
+	name, ps := periodParser{schema: r.source.schema}.metricOf(&row)
 	if ps == nil {
 		return nil
 	}
@@ -93,48 +94,65 @@ func (r totalsReader) check(ctx context.Context, row *Row) (err error) {
 	if row.periodsSince != 0 {
 		until = min(until, ps.PeriodOf(row.periodsSince))
 	}
-	if first >= until || r.source.target == nil {
+	if first >= until || r.source.target == nil || r.checked[name] {
 		return nil
 	}
-	return r.checkDays(ctx, row, name, graph.PeriodRange{Since: first, Until: until})
+
+	var days []graph.Period
+	for p := first; p < until; p = ps.Next(p) {
+		days = append(days, p)
+	}
+	err = r.checkDays(ctx, row.Counter.Ref, name, days)
+	r.checked[name] = err == nil
+	return err
 }
 
-// checkDays returns an error unless the metric of row, which has the given name, has a value in one of the days.
-func (r totalsReader) checkDays(ctx context.Context, row *Row, name string, days graph.PeriodRange) error {
-	warning, isChecked := r.checked[name]
-	if !isChecked {
-		switch found, err := r.source.target.hasPeriod(ctx, row.Counter.Ref, days); {
-		case status.Code(err) == codes.PermissionDenied:
-			warning = "without the admin role, the import cannot check that " + name + " already has the days"
-		case err != nil:
-			return fmt.Errorf("searching for the periods of %s: %w", name, err)
-		case !found:
-			return fmt.Errorf("%s has no earlier periods with a value, so its windows would be too small; "+
-				"import the days first, or omit --periods-since if you have only totals", name)
-		}
-		r.checked[name] = warning
+// checkDays returns an error unless the metric of ref, which has the given name, has a value in each of the days.
+func (r totalsReader) checkDays(ctx context.Context, ref *lianav1.CounterRef, name string, days []graph.Period) error {
+	switch empty, err := r.source.target.emptyPeriods(ctx, ref, days); {
+	case status.Code(err) == codes.PermissionDenied:
+		return fmt.Errorf("without the admin role, the import cannot check that %s already has the days; "+
+			"use an admin key, or add --allow-empty-periods if you have imported all of them", name)
+	case err != nil:
+		return fmt.Errorf("searching for the periods of %s: %w", name, err)
+	case len(empty) == len(days):
+		return fmt.Errorf("%s has no earlier periods with a value, so its windows would be too small; "+
+			"import the days first, or omit --periods-since if you have only totals", name)
+	case len(empty) > 0:
+		return fmt.Errorf("%s has no value in %d of its %d earlier periods, the first of which starts at %v, so its "+
+			"windows may be too small; import those days first, or add --allow-empty-periods if they had no "+
+			"increments", name, len(empty), len(days), empty[0])
 	}
-
-	row.Warning = cmp.Or(row.Warning, warning)
 	return nil
 }
 
-// hasPeriod reports whether any vertex has a value of the metric of ref in one of the periods. It reads the counters of
-// the cluster only up to the first such value.
-func (t Target) hasPeriod(ctx context.Context, ref *lianav1.CounterRef, periods graph.PeriodRange) (bool, error) {
-	errFound := errors.New("found a period")
+// emptyPeriods returns those of the periods, which must be in ascending order, in which no vertex has a value of the
+// metric of ref. It reads the counters of the cluster only until it has seen a value in each.
+func (t Target) emptyPeriods(
+	ctx context.Context, ref *lianav1.CounterRef, periods []graph.Period,
+) ([]graph.Period, error) {
+	empty := slices.Clone(periods)
+	startsAt := func(p graph.Period, start int64) int { return cmp.Compare(p.Micros(), start) }
+	errFoundAll := errors.New("found all periods")
+
 	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
 	_, err := reader.Counters(ctx, func(c *lianav1.ExportedCounter) error {
-		isMetric := c.GetVertex().GetType() == ref.GetVertex().GetType() && c.GetMetric() == ref.GetMetric()
-		if start := c.GetPeriodStart(); isMetric && periods.Since.Micros() <= start && start < periods.Until.Micros() {
-			return errFound
+		if c.GetVertex().GetType() != ref.GetVertex().GetType() || c.GetMetric() != ref.GetMetric() {
+			return nil
+		}
+
+		if i, found := slices.BinarySearchFunc(empty, c.GetPeriodStart(), startsAt); found {
+			empty = slices.Delete(empty, i, i+1)
+		}
+		if len(empty) == 0 {
+			return errFoundAll
 		}
 		return nil
 	})
-	if errors.Is(err, errFound) {
-		return true, nil
+	if errors.Is(err, errFoundAll) {
+		return nil, nil
 	}
-	return false, err
+	return empty, err
 }
 
 // remedyForTotals says how to import totals whose periods start only at since.

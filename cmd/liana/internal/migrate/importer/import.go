@@ -34,6 +34,8 @@ type Options struct {
 	Add string
 	// PeriodsSince is the start of the periods that are imported beside the totals. See datasource.CheckTotals.
 	PeriodsSince string
+	// AllowEmptyPeriods skips the search for a value in each of those periods.
+	AllowEmptyPeriods bool
 	// SkipExpired skips the edges that are older than the ttl of their type, instead of rejecting them.
 	SkipExpired bool
 	// Confirm is called before the import first replaces stored data, which its argument describes. An error stops
@@ -110,7 +112,11 @@ func Run(
 		return nil, err
 	}
 	r.schema = first.Schema
-	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince, &target)
+	searched := &target
+	if opts.AllowEmptyPeriods {
+		searched = nil
+	}
+	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince, searched)
 
 	if err := target.History.Advance(ctx); err != nil {
 		return nil, err
