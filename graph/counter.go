@@ -121,6 +121,16 @@ func (s *Schema) ValidateCounter(field string, c *CounterRef, write bool) error 
 	return nil
 }
 
+// CheckSettable returns an error if c is a metric with periods. A value that replaces its total has no time, so the
+// windows would omit it.
+func (s *Schema) CheckSettable(field string, c *CounterRef) error {
+	if c.Key != "" || s.PeriodsOf(c.Vertex.Type, c.Metric) == nil {
+		return nil
+	}
+	return Invalidf(field, "a counter without periods", "a metric with periods cannot be set, because its windows "+
+		"would omit the change; increment it by the difference, delete it, or use `liana import counters`")
+}
+
 // ValidateEdits validates a batch of counter edits.
 func (md *Metadata) ValidateEdits(es []CounterEdit) error {
 	if err := md.CheckClock(); err != nil {

@@ -348,7 +348,7 @@ func (c *systemClient) applyIncrement(
 }
 
 func (c *systemClient) setCounter() (err error) {
-	for _, n := range c.drawCounters(1) {
+	for _, n := range slices.DeleteFunc(c.drawCounters(1), c.model.schema.hasPeriods) { // Those cannot be set.
 		v := counterValue{true, c.rng.Int63n(10), c.drawExpiryOf(n), c.model.counters[n].latest().increments}
 		c.logf("  %v = %v", n, v)
 		_, err = c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {

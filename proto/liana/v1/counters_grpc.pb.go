@@ -43,7 +43,7 @@ type CountersClient interface {
 	Get(ctx context.Context, in *GetCounterRequest, opts ...grpc.CallOption) (*GetCounterResponse, error)
 	// Returns many counters.
 	BatchGet(ctx context.Context, in *BatchGetCountersRequest, opts ...grpc.CallOption) (*BatchGetCountersResponse, error)
-	// Sets the value and expiration time of a counter. It does not change the periods of a metric.
+	// Sets the value and expiration time of a counter. A metric with periods rejects it.
 	Set(ctx context.Context, in *SetCounterRequest, opts ...grpc.CallOption) (*SetCounterResponse, error)
 	// Deletes a counter and its periods. Deleting a counter that does not exist is not an error.
 	Delete(ctx context.Context, in *DeleteCounterRequest, opts ...grpc.CallOption) (*DeleteCounterResponse, error)
@@ -133,7 +133,7 @@ type CountersServer interface {
 	Get(context.Context, *GetCounterRequest) (*GetCounterResponse, error)
 	// Returns many counters.
 	BatchGet(context.Context, *BatchGetCountersRequest) (*BatchGetCountersResponse, error)
-	// Sets the value and expiration time of a counter. It does not change the periods of a metric.
+	// Sets the value and expiration time of a counter. A metric with periods rejects it.
 	Set(context.Context, *SetCounterRequest) (*SetCounterResponse, error)
 	// Deletes a counter and its periods. Deleting a counter that does not exist is not an error.
 	Delete(context.Context, *DeleteCounterRequest) (*DeleteCounterResponse, error)

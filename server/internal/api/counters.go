@@ -70,7 +70,12 @@ func (s *counterService) decodeEdits(
 		es[i].ID.Ordinal = uint32(i)
 	}
 
-	ctx, err = s.ids.write(ctx, decode, func(md *graph.Metadata) error { return fields.rename(md.ValidateEdits(es)) })
+	ctx, err = s.ids.write(ctx, decode, func(md *graph.Metadata) error {
+		if err := md.ValidateEdits(es); err != nil || len(es) == 0 || es[0].Kind != counter.Put {
+			return fields.rename(err)
+		}
+		return md.Schema().CheckSettable("counter", &es[0].Counter) // A Set has only one edit.
+	})
 	return ctx, session, err
 }
 
@@ -174,8 +179,7 @@ func (p *preparedEdit) Finish() (any, error) {
 
 	result := graph.EditsToken(p.edit[:], p.result[:])
 	if e.Kind == counter.Add && errors.Is(r.Err, graph.ErrOverflow) {
-		return nil, rpcerr.WithMetadata(r.Err, "field", "increment.delta",
-			"limit", "a sum that fits in 64 bits, or from -10^13 to 10^13 if a derived counter sums the metric")
+		return nil, rpcerr.WithMetadata(r.Err, "field", "increment.delta", "limit", "a sum that fits in 64 bits")
 	}
 	if r.Err != nil {
 		return nil, p.fields.rename(r.Err)

@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -92,13 +93,21 @@ func planHSet(p *planner, args [][]byte) {
 	p.addReply(replyCreated)
 }
 
+// checkSettable returns the error reply to a command that replaces the value of c, or "" if that is allowed.
+func (p *planner) checkSettable(c *graph.CounterRef) (errText string) {
+	if err := p.schema.CheckSettable("key", c); err != nil {
+		return p.conn.server.host.FormatError(err)
+	}
+	return ""
+}
+
 func (p *planner) putMetric(v graph.Vertex, name, value []byte, cond counter.Condition) bool {
 	ref, errText := p.lookupMetric(v, name)
 	n, ok := parseInt64(value)
 	if errText == "" && !ok {
 		errText = errInteger
 	}
-	if errText != "" {
+	if errText = cmp.Or(errText, p.checkSettable(&ref)); errText != "" {
 		p.fail(errText)
 		return false
 	}

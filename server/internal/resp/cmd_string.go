@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/lianadb/liana/graph"
@@ -104,7 +105,7 @@ func (p *planner) put(name, value []byte, e graph.CounterEdit) bool {
 	if errText == "" && !ok {
 		errText = errInteger
 	}
-	if errText != "" {
+	if errText = cmp.Or(errText, p.checkSettable(&ref)); errText != "" {
 		p.fail(errText)
 		return false
 	}

@@ -59,7 +59,7 @@ func TestUndoVertexRecoversPeriods(t *testing.T) {
 	n.Run("edge add user:1 published note:7")
 	n.Run(fmt.Sprint("edge add user:2 like note:7 --time ", westDay(3).UnixMicro()))
 	want := clitest.Series{0: 1000}
-	n.Run("counter set note:7 views 1000")
+	n.AddToTotal("note", "7", "views", 1000)
 	addViews(n, 7, westDay(20), 20, want)
 	location := startBackups(t, n)
 	addViews(n, 7, westDay(2), 2, want)
@@ -130,7 +130,7 @@ func TestUndoDropRecoversPeriods(t *testing.T) {
 		n := clitest.StartNode(t, full)
 		n.Run("edge add user:1 published note:7")
 		want := clitest.Series{0: 1000}
-		n.Run("counter set note:7 views 1000")
+		n.AddToTotal("note", "7", "views", 1000)
 		addViews(n, 7, westDay(20), 20, want)
 		location := startBackups(t, n)
 		addViews(n, 7, westDay(1), 1, want)
@@ -207,7 +207,7 @@ func TestRestoreToTimeReplaysPeriods(t *testing.T) {
 		addViews(n, note, westDay(1), 100, views[note])
 	}
 	addViews(n, 0, westDay(20), -20, views[0])
-	n.Run("counter set note:1 views 5000")
+	n.AddToTotal("note", "1", "views", 5000-views[1][0])
 	views[1][0] = 5000
 	n.Run("counter delete note:2 views")
 	views[2] = clitest.Series{}

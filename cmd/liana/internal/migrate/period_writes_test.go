@@ -1,8 +1,10 @@
 package migrate_test
 
 import (
+	"fmt"
 	"maps"
 	"math"
+	"strings"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -85,7 +87,15 @@ func TestRedisCommandsOnImportedPeriods(t *testing.T) {
 	file := clitest.WriteTempFile(t, "note:a,views,"+eastDate(1)+",3\n")
 	for _, removal := range [][]any{{"HDEL", "note:a", "views"}, {"DEL", "note:a"}} {
 		n.Run("import counters " + file + " --columns vertex,metric,day,value --time-zone +08:00")
-		run("HSET", "note:a", "views", 100)
+		n.AddToTotal("note", "a", "views", 100)
+
+		// A value that replaces the total would be in no window.
+		for _, set := range [][]any{{"HSET", "note:a", "views", 7}, {"HSETNX", "note:b", "views", 7}} {
+			if err := client.Do(t.Context(), set...).Err(); !strings.Contains(fmt.Sprint(err), "cannot be set") {
+				t.Errorf("%v: got error %v, want a refusal", set, err)
+			}
+		}
+		n.Want("counter set note:a views 7", "error:.*cannot be set")
 		n.WantSeries("note", "a", "views", clitest.Series{0: 100, eastDay(1).UnixMicro(): 3})
 
 		run("HINCRBY", "note:a", "views", 2)

@@ -36,6 +36,16 @@ func (e Endpoint) WantSeries(vertexType, id, metric string, want Series) {
 	}
 }
 
+// AddToTotal adds to the total of a metric and to none of its periods, as an import does.
+func (e Endpoint) AddToTotal(vertexType, id, metric string, delta int64) {
+	e.T.Helper()
+	ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: vertexType, Id: id}, Metric: metric}
+	req := &lianav1.IncrByRequest{Increment: &lianav1.Increment{Counter: ref, Delta: delta, TotalOnly: true}}
+	if _, err := lianav1.NewCountersClient(e.Dial()).IncrBy(e.T.Context(), req); err != nil {
+		e.T.Fatal(err)
+	}
+}
+
 func (e Endpoint) readSeries(client lianav1.CountersClient, ref *lianav1.CounterRef) (Series, error) {
 	total, err := client.Get(e.T.Context(), &lianav1.GetCounterRequest{Counter: ref})
 	if err != nil {

@@ -35,7 +35,7 @@ func TestWindowsOfMetrics(t *testing.T) {
 		"counter incr note:a views 30 --time -365d",
 		"counter incr note:a views 700 --time -2000d",
 		"counter incr note:b views",
-		"counter set note:b views 9000",
+		"counter incr note:b views 8999 --time -2000d",
 	} {
 		clitest.MustRun(t, args(line)...)
 	}
