@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -173,6 +174,30 @@ func (f *vertexGetFlags) selectAll(ctx context.Context, env *cli.Env, vertices [
 		}
 		for _, def := range schema.Metrics(t) {
 			add(&f.metrics, def.Name)
+		}
+	}
+	return f.omitIncomplete(ctx, env, schema, vertices)
+}
+
+// omitIncomplete deselects and names the derived counters that are being computed, for which the server would refuse
+// the whole request.
+func (f *vertexGetFlags) omitIncomplete(
+	ctx context.Context, env *cli.Env, schema *graph.Schema, vertices []*lianav1.Vertex,
+) error {
+	if len(schema.DerivedCounters()) == 0 {
+		return nil
+	}
+
+	jobs, err := env.Graph().ListJobs(ctx, new(lianav1.ListJobsRequest))
+	if err != nil {
+		return err
+	}
+
+	for _, b := range jobs.GetBackfills() {
+		hasCounter := func(v *lianav1.Vertex) bool { return v.GetType() == b.GetVertexType() }
+		if i := slices.Index(f.metrics, b.GetMetric()); i >= 0 && slices.ContainsFunc(vertices, hasCounter) {
+			f.metrics = slices.Delete(f.metrics, i, i+1)
+			env.Logf("%s is omitted, because it is still being computed; see `liana jobs`", b.GetMetric())
 		}
 	}
 	return nil
