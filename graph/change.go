@@ -50,9 +50,11 @@ type Change struct {
 	Counter CounterRef
 	Value   int64
 	// Delta is Value minus the counter's previous value, which is 0 for a counter that was missing
-	// or had expired. The subtraction wraps around on overflow.
+	// or had expired. The subtraction wraps around on overflow. It is 0 if the previous value was Overflowed.
 	Delta   int64
 	Deleted bool // the counter was removed
+	// Withheld is set if Value is that of a derived counter that is incomplete or Overflowed. No client may see it.
+	Withheld bool
 	// ExpireAt is the counter's expiration time in Unix microseconds, or 0 for none. The expiration
 	// itself is not logged.
 	ExpireAt int64

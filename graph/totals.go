@@ -18,6 +18,9 @@ func EdgeTotal(t EdgeType) TotalID { return TotalID(t) }
 // MetricTotal returns the ID of the sum of a metric. It differs from every EdgeTotal, because m is at least 1.
 func MetricTotal(t VertexType, m Metric) TotalID { return TotalID(m)<<16 | TotalID(t) }
 
+// overflowedTotal returns the ID of the number of vertices whose derived counter is Overflowed.
+func overflowedTotal(t VertexType, m Metric) TotalID { return 1<<31 | MetricTotal(t, m) }
+
 // A Total is a sum of int64 values. It has 128 bits in two's complement, so it cannot overflow.
 type Total struct {
 	ID   TotalID
@@ -67,6 +70,11 @@ func (ts *Totals) Replace(id TotalID, before, after int64) {
 	ts.add(Total{ID: id, High: after>>63 - before>>63 - int64(borrow), Low: low})
 }
 
+// CountOverflowed adds n to the number of vertices whose derived counter is Overflowed.
+func (ts *Totals) CountOverflowed(t VertexType, m Metric, n int64) {
+	ts.Replace(overflowedTotal(t, m), 0, n)
+}
+
 // Add adds each sum of other to the one with the same ID.
 func (ts *Totals) Add(other Totals) {
 	for _, t := range other {
@@ -93,8 +101,12 @@ func (ts Totals) Edges(def *EdgeTypeDef) int64 {
 	return n
 }
 
-// Metric returns the sum of a metric. It returns 0 and false if the sum does not fit in an int64.
+// Metric returns the sum of a metric. It returns 0 and false if the sum or one of its values does not fit in an
+// int64.
 func (ts Totals) Metric(v VertexType, m Metric) (sum int64, fits bool) {
+	if overflowed, _ := ts.Get(overflowedTotal(v, m)).Int64(); overflowed > 0 {
+		return 0, false
+	}
 	return ts.Get(MetricTotal(v, m)).Int64()
 }
 

@@ -34,9 +34,17 @@ func (b *buckets) addEdge(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.E
 	}
 }
 
+// hugePart is the magnitude from which a part may belong to a sum that has wrapped around.
+const hugePart = 1 << 48
+
 func (b *buckets) addDerived(p DerivedPart) {
 	h := p.hash(b.seed)
 	b.sums[h%numBuckets] += (h | 1) * uint64(p.Sum-p.Value) // An odd factor keeps the product nonzero.
+
+	// A bucket cannot show a difference of 2⁶⁴, so a huge part always leaves it to the exact comparison.
+	if lack := p.lack(); lack.Wraps != 0 || lack.Value >= hugePart || lack.Value <= -hugePart {
+		b.sums[h%numBuckets] += hashWords(h) | 1
+	}
 }
 
 // nonzero returns the indexes of the hash buckets whose sum is not zero, which indicates a mismatch.

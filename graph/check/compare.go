@@ -46,6 +46,8 @@ type Comparison struct {
 	Schema  *graph.Schema
 	Seed    uint64 // hash seed; should be random
 	Report  *Report
+	// FeatureLevel is one that the cluster has reached. It decides whether derived counters may wrap around.
+	FeatureLevel uint32
 
 	// reached holds a position that each shard is known to have reached. A replica that is behind it is not read.
 	reached map[uint32]graph.Position

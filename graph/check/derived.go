@@ -34,6 +34,17 @@ type DerivedPart struct {
 	Period graph.Period // 0 for the total
 	Sum    int64        // the contribution of the shard's vertices
 	Value  int64        // the stored value, if the shard owns the counter
+	Wraps  int64        // how many times 2⁶⁴ must be added to Sum - Value to get the exact difference
+}
+
+// contribution returns the part that adds sum to what c should be.
+func contribution(c graph.CounterRef, sum graph.Sum) DerivedPart {
+	return DerivedPart{Owner: c.Vertex, Metric: c.Metric, Period: c.Period, Sum: sum.Value, Wraps: sum.Wraps}
+}
+
+// lack returns by how much the stored value is too low.
+func (p DerivedPart) lack() graph.Sum {
+	return graph.Sum{Value: p.Sum, Wraps: p.Wraps}.Minus(graph.Sum{Value: p.Value})
 }
 
 func (p DerivedPart) counter() graph.CounterRef {
@@ -85,8 +96,9 @@ type derivedSums map[graph.CounterRef]DerivedPart
 func (s derivedSums) add(parts ...DerivedPart) {
 	for _, p := range parts {
 		old := s[p.counter()]
-		p.Sum += old.Sum
-		p.Value += old.Value
+		sum := graph.Sum{Value: p.Sum, Wraps: p.Wraps}.Plus(graph.Sum{Value: old.Sum, Wraps: old.Wraps})
+		value := graph.Sum{Value: p.Value}.Plus(graph.Sum{Value: old.Value})
+		p.Sum, p.Value, p.Wraps = sum.Value, value.Value, sum.Wraps-value.Wraps
 		s[p.counter()] = p
 	}
 }
@@ -130,8 +142,8 @@ func (c *Comparison) CheckDerivedBuckets(ctx context.Context, buckets []uint32) 
 			name += " in the period from " + p.Period.String()
 		}
 
-		c.Report.repairableFaultf("%s %s: the derived counter is %d, but its edges add up to %d",
-			c.Schema.DescribeVertex(p.Owner), name, p.Value, p.Sum)
+		c.Report.repairableFaultf("%s %s: the derived counter is %d, but its edges add up to %v",
+			c.Schema.DescribeVertex(p.Owner), name, p.Value, graph.Sum{Value: p.Sum, Wraps: p.Wraps})
 		c.Report.Repairs.Derived = append(c.Report.Repairs.Derived, p)
 	}
 	return nil
@@ -152,7 +164,7 @@ func (c *Comparison) findWrongDerived(
 			return nil, false, err
 		case len(cur) == 0 || prev != nil:
 			maps.DeleteFunc(cur, func(k graph.CounterRef, p DerivedPart) bool {
-				return prev[k].Value-prev[k].Sum != p.Value-p.Sum
+				return prev[k].lack() != p.lack()
 			})
 			return cur, true, nil
 		default:
@@ -220,7 +232,7 @@ func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (derived
 	}
 
 	maps.DeleteFunc(diff, func(_ graph.CounterRef, p DerivedPart) bool {
-		return p.Value == p.Sum || !p.isReadable(c.Schema, now)
+		return p.lack().AtLevel(c.FeatureLevel).IsZero() || !p.isReadable(c.Schema, now)
 	})
 	return diff, nil
 }
@@ -314,7 +326,7 @@ func subtractUndelivered(
 
 		err := forEachOutboxRecord(v, to, cursor, func(rec *codec.Record) {
 			if rec.Kind == codec.RecDerived && !v.Schema.MetricDropped(rec.List.Vertex.Type, rec.Metric) {
-				add(DerivedPart{Owner: rec.List.Vertex, Metric: rec.Metric, Period: rec.Period, Sum: -rec.Value})
+				add(contribution(rec.Counter(), rec.DerivedDelta().Negated()))
 			}
 		})
 		if err != nil {
@@ -335,7 +347,7 @@ type partScan struct {
 }
 
 func (s partScan) emit(p DerivedPart) {
-	if p.Sum != p.Value && p.isReadable(s.view.Schema, s.now) {
+	if !p.lack().IsZero() && p.isReadable(s.view.Schema, s.now) {
 		s.fn(p)
 	}
 }
@@ -350,7 +362,13 @@ func (s partScan) run(ctx context.Context) error {
 // visitRow ignores a malformed counter row, which verifyRow reports.
 func (s partScan) visitRow(ctx context.Context, row *view.StoredRow) error {
 	schema := s.view.Schema
-	switch {
+	switch c, isExcess := codec.ParseExcessKey(row.Key); {
+	case isExcess:
+		excess, _ := codec.DecodeExcess(row.Value)
+		p := contribution(c, graph.Sum{Wraps: -excess.Wraps})
+		p.Value = excess.Value
+		s.emit(p)
+
 	case codec.HoldsCounters(row.Key):
 		counters, _ := codec.AppendCounters(nil, schema, row.Key, row.Value, s.now)
 		for _, c := range counters {
@@ -390,7 +408,8 @@ func (s partScan) visitOwners(ctx context.Context, owners graph.ListKey, d *grap
 			s.emit(DerivedPart{Owner: owner, Metric: d.Metric, Period: a.Period, Sum: a.Value})
 		}
 		for _, f := range fanOuts {
-			s.emit(DerivedPart{Owner: owner, Metric: d.Metric, Period: f.Key.Period, Sum: -f.Owed(e.Neighbor)})
+			c := graph.CounterRef{Vertex: owner, Metric: d.Metric, Period: f.Key.Period}
+			s.emit(contribution(c, f.Owed(e.Neighbor).Negated()))
 		}
 		return nil
 	})

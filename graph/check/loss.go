@@ -46,7 +46,7 @@ type loss struct {
 	// same way, because a request for the edge, or the job that has hidden it, may be lost.
 	edges    map[graph.EdgeName]bool
 	erasures map[graph.EdgeName][]codec.Erasure
-	deltas   map[graph.CounterRef]int64 // what derived counters lack
+	deltas   map[graph.CounterRef]graph.Sum // what derived counters lack
 	// incomplete says why more than that may be wrong, or is empty.
 	incomplete string
 }
@@ -62,7 +62,7 @@ func readLoss(ctx context.Context, c *Comparison, shards map[uint32]*Observation
 		windows:  map[uint32]window{},
 		edges:    map[graph.EdgeName]bool{},
 		erasures: map[graph.EdgeName][]codec.Erasure{},
-		deltas:   map[graph.CounterRef]int64{},
+		deltas:   map[graph.CounterRef]graph.Sum{},
 	}
 
 	// Reading a log can extend the window of a shard that was split from it, which has a higher ID.
@@ -180,8 +180,8 @@ func (l *loss) readLog(ctx context.Context, shard uint32, w window) error {
 // corrections returns the deltas that are not zero, in the order that codec.Corrections requires.
 func (l *loss) corrections() (all []codec.Correction) {
 	for _, counter := range slices.SortedFunc(maps.Keys(l.deltas), codec.CompareCounters) {
-		if delta := l.deltas[counter]; delta != 0 {
-			all = append(all, codec.Correction{Counter: counter, Delta: delta})
+		if delta := l.deltas[counter].AtLevel(l.cmp.FeatureLevel); !delta.IsZero() {
+			all = append(all, codec.Correction{Counter: counter, Delta: delta.Value, Wraps: delta.Wraps})
 		}
 	}
 	return all
@@ -314,7 +314,7 @@ func (r *logReader) addDelta(rec *codec.Record) {
 	// If both shards have the same record at an uncertain position, these two cases cancel each other.
 	if from := rec.Source; from.Position != 0 {
 		if r.isUncertain(from.Shard, from.Position) {
-			r.deltas[counter] -= rec.Value
+			r.deltas[counter] = r.deltas[counter].Minus(rec.DerivedDelta())
 		}
 		return
 	}
@@ -324,7 +324,7 @@ func (r *logReader) addDelta(rec *codec.Record) {
 	}
 	skipped := r.lossOf(r.cmp.ShardOf(counter.Slot())).Skipped
 	if r.isUncertain(r.shard, rec.Position) || slices.ContainsFunc(skipped, wasSkipped) {
-		r.deltas[counter] += rec.Value
+		r.deltas[counter] = r.deltas[counter].Plus(rec.DerivedDelta())
 	}
 }
 

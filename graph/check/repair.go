@@ -99,8 +99,12 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 		// Several nodes or concurrent checks can find the same fault. They all derive the same adjustment ID
 		// from the fault, so the shard ignores the duplicates that arrive within its deduplication period.
 		for _, f := range repairs.Derived {
-			a := codec.Adjustment{Counter: f.counter(), Delta: f.Sum - f.Value}
+			lack := f.lack().AtLevel(c.meta.FeatureLevel())
+			a := codec.Adjustment{Counter: f.counter(), Delta: lack.Value, Wraps: lack.Wraps}
 			a.ID = fmt.Sprintf("fix:%v:%d:%d", f.Owner, f.Metric, a.Delta)
+			if a.Wraps != 0 {
+				a.ID = fmt.Sprintf("fix:%x", xxhash.Sum64String(fmt.Sprint(a.ID, ":", a.Wraps)))
+			}
 			if f.Period != 0 {
 				a.ID = fmt.Sprintf("fix:%x", xxhash.Sum64String(fmt.Sprint(a.ID, f.Period)))
 			}

@@ -40,7 +40,8 @@ func (t *reportedTotals) addEdges(counted codec.Totals) {
 
 func (t *reportedTotals) addMetrics(row *view.StoredRow) {
 	if t != nil && row.Owner.Type <= graph.MaxTypeID {
-		_, _ = codec.AddMetrics(&t.counted, row.Owner.Type, row.Value, t.now) // The scan reports a malformed row.
+		// The scan reports a malformed row.
+		_, _ = codec.AddMetrics(&t.counted, t.schema, row.Owner.Type, row.Value, t.now)
 	}
 }
 

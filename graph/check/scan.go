@@ -63,6 +63,7 @@ func (s *scan) comparison(src Source) *Comparison {
 	}
 	for _, v := range s.views.all {
 		c.Shards = append(c.Shards, v.Shard)
+		c.FeatureLevel = max(c.FeatureLevel, v.FeatureLevel)
 	}
 	return c
 }

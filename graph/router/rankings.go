@@ -74,10 +74,12 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 		if err == nil {
 			slices.SortFunc(entries, graph.RankedVertex.Compare)
 
-			// A shard reports the sum of a window that does not fit as the highest count.
-			if def.Periods != nil && len(entries) > 0 && entries[0].Count == math.MaxInt64 {
-				return graph.Ranking{}, fmt.Errorf("ranking %s: the sum of a vertex's window is too large; "+
-					"correct or delete its metric: %w", def.Name, graph.ErrOverflow)
+			// A shard reports a window or a derived counter that does not fit as the highest count.
+			metric, isMetric := r.meta.Schema().MetricByID(def.Vertex, def.Metric)
+			isSum := def.Periods != nil || isMetric && metric.Derived
+			if isSum && len(entries) > 0 && entries[0].Count == math.MaxInt64 {
+				return graph.Ranking{}, fmt.Errorf("ranking %s: the window or the derived counter of a vertex is "+
+					"too large; correct or delete its metric: %w", def.Name, graph.ErrOverflow)
 			}
 			return graph.Ranking{Entries: slices.Clone(entries[:min(limit, len(entries))]), Since: since}, nil
 		}

@@ -260,7 +260,12 @@ func (x *exporter) addEdge(def *graph.EdgeTypeDef, l graph.ListKey, e edgelist.E
 	x.size += 32 + len(edge.Props)
 }
 
-func (x *exporter) addCounter(c graph.CounterValue) { x.out.Counters = append(x.out.Counters, c) }
+// addCounter omits a derived counter that is incomplete. The change log will have its final value.
+func (x *exporter) addCounter(c graph.CounterValue) {
+	if !x.snapshot.schema.IsIncomplete(c.Counter.Vertex.Type, c.Counter.Metric) {
+		x.out.Counters = append(x.out.Counters, c)
+	}
+}
 
 // readCounters passes the counters in one row to emit, except those that had expired by the shard's clock
 // when the snapshot was taken.

@@ -165,7 +165,7 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		w.log.Error("failed to erase unused string IDs", "shard", r.ID, "error", err)
 	}
 
-	edges += swept + w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
+	edges += swept + w.purge(ctx, r, v) + w.discardLoad(ctx, r, v) + w.announce(ctx, r, v)
 	if len(v.Backfills)+len(v.FanOuts)+len(v.Jobs) == 0 {
 		return edges, false
 	}
@@ -198,6 +198,24 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	w.hasLongList = w.hasLongList || len(v.Jobs) > maxJobsPerCommand
 
 	return edges + w.advanceJobs(ctx, r, v), true
+}
+
+// announce logs some values of a derived counter that has become complete. It returns the number of edges to charge to
+// the rate limit.
+func (w *jobWorker) announce(ctx context.Context, r *replica.Replica, v *view.View) int {
+	if len(v.Announcements) == 0 || v.Descriptor == nil {
+		return 0
+	}
+
+	step, err := v.NextAnnouncement(backfillSumsPerStep, backfillScansPerStep)
+	if err != nil {
+		w.log.Error("failed to log the values of a derived counter", "shard", r.ID, "error", err)
+		return 0
+	}
+	if !applyStep(ctx, r, step.Encode()) {
+		return 0
+	}
+	return 1 + len(step.IDs)
 }
 
 // continueFanOuts makes a step of one running fan-out, and starts the waiting ones if that is due. It returns the

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -37,9 +38,11 @@ func (tx *readTxn) lookupPeriods(
 	}
 
 	var sum graph.Total
+	var overflow error
 	err = v.ReadPeriods(ref, ps.Calendar, q.Periods, func(p graph.PeriodValue) {
 		sum.Add(p.Value)
 		result.Found = true
+		overflow = cmp.Or(overflow, v.Schema.CheckFits(&ref, p.Value))
 
 		if q.Kind == graph.LookupSeries {
 			fillSeries(p.Period)
@@ -47,7 +50,7 @@ func (tx *readTxn) lookupPeriods(
 			next = ps.Next(p.Period)
 		}
 	})
-	if err != nil {
+	if err := cmp.Or(err, overflow); err != nil {
 		return err
 	}
 	if q.Kind == graph.LookupSeries {

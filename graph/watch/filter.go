@@ -28,7 +28,7 @@ func (f *Filter) isVertex(v graph.Vertex, stringID string) bool {
 
 // Matches reports whether c is a change of a forward edge or counter that passes the filter.
 func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
-	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired || s.ChangeDropped(c) {
+	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired || c.Withheld || s.ChangeDropped(c) {
 		return false
 	}
 	if len(f.Kinds) > 0 && !slices.Contains(f.Kinds, c.Kind) {

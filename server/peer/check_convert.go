@@ -38,6 +38,7 @@ func derivedPartToProto(p check.DerivedPart) *peerv1.DerivedPart {
 		Period:     uint32(p.Period),
 		Sum:        p.Sum,
 		Value:      p.Value,
+		Wraps:      p.Wraps,
 	}
 }
 
@@ -48,6 +49,7 @@ func derivedPartFromProto(p *peerv1.DerivedPart) check.DerivedPart {
 		Period: graph.Period(p.GetPeriod()),
 		Sum:    p.GetSum(),
 		Value:  p.GetValue(),
+		Wraps:  p.GetWraps(),
 	}
 }
 

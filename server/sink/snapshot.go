@@ -95,6 +95,9 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 		if c.Counter.Period != 0 {
 			continue // Events carry only totals, so a consumer would take the period for one.
 		}
+		if schema.IsOverflowed(&c.Counter, c.Value) {
+			continue // The change log will have its value once that fits.
+		}
 
 		changes = append(changes, graph.Change{
 			Position:   info.Position,

@@ -76,3 +76,13 @@ type BackfillStep struct {
 
 // Encode returns the command encoded for the Raft log.
 func (s BackfillStep) Encode() []byte { return encode(CmdBackfill, s) }
+
+// AnnouncementStep is the command that logs the values of a derived counter that has become complete. It covers the
+// vertices in (From, To], and IDs lists those that have a value. An announcement has a BackfillCursor whose Over is 0.
+type AnnouncementStep struct {
+	BackfillStep
+	IDs []uint64
+}
+
+// Encode returns the command encoded for the Raft log.
+func (s AnnouncementStep) Encode() []byte { return encode(CmdAnnounce, s) }

@@ -95,6 +95,12 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Deleted = r.Deleted
 		c.ExpireAt = r.ExpireAt
 
+		wasOverflowed, isOverflowed := r.Overflowed()
+		c.Withheld = r.Incomplete || isOverflowed
+		if wasOverflowed {
+			c.Delta = 0
+		}
+
 	case RecSplit:
 		c.Kind = graph.SlotsMoved
 		c.Child = r.SplitChild()

@@ -39,6 +39,7 @@ const (
 	CmdFanOut        byte = 0x37 // FanOutKey; see EncodeFanOutStep
 	CmdUpload        byte = 0x38 // UploadCommand
 	CmdTrimPeriods   byte = 0x39 // keys of rows; see EncodeTrimPeriods
+	CmdAnnounce      byte = 0x3a // AnnouncementStep
 	CmdRepairInverse byte = 0x40 // []graph.EdgeName
 	CmdAdjust        byte = 0x41 // Adjustment
 	CmdCheckpoint    byte = 0x42 // Checkpoint

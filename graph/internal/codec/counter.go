@@ -82,7 +82,9 @@ func AppendCounters(
 
 // AddMetrics adds the metrics in the row of a vertex of type t to totals, except those that have expired by now. It
 // returns the time at which the first of the added ones expires, or counter.Never.
-func AddMetrics(totals *graph.Totals, t graph.VertexType, value []byte, now int64) (validUntil int64, _ error) {
+func AddMetrics(
+	totals *graph.Totals, s *graph.Schema, t graph.VertexType, value []byte, now int64,
+) (validUntil int64, _ error) {
 	row, err := counter.ParseRow(value)
 	if err != nil {
 		return 0, err
@@ -91,7 +93,11 @@ func AddMetrics(totals *graph.Totals, t graph.VertexType, value []byte, now int6
 	validUntil = counter.Never
 	for field := range uint16(row.Fields()) {
 		c := row.Get(field, now)
-		totals.Replace(graph.MetricTotal(t, graph.Metric(field+1)), 0, c.Value)
+		ref := graph.CounterRef{Vertex: graph.Vertex{Type: t}, Metric: graph.Metric(field + 1)}
+		totals.Replace(graph.MetricTotal(t, ref.Metric), 0, c.Value)
+		if s.IsOverflowed(&ref, c.Value) {
+			totals.CountOverflowed(t, ref.Metric, 1)
+		}
 		if c.ExpireAt != 0 {
 			validUntil = min(validUntil, c.ExpireAt)
 		}

@@ -48,17 +48,30 @@ type FanOut struct {
 	Key           FanOutKey
 	Cursor        uint64 // lowest ID of an owner that the pass has not reached
 	Current, Next int64
+	// These fields complete Current and Next to a graph.Sum.
+	CurrentWraps, NextWraps int64
 }
 
+// NewFanOut returns a fan-out whose pass is about to send current.
+func NewFanOut(key FanOutKey, current graph.Sum) FanOut {
+	return FanOut{Key: key, Current: current.Value, CurrentWraps: current.Wraps}
+}
+
+// Sending returns what the pass sends.
+func (f FanOut) Sending() graph.Sum { return graph.Sum{Value: f.Current, Wraps: f.CurrentWraps} }
+
+// Collected returns what the next pass will send.
+func (f FanOut) Collected() graph.Sum { return graph.Sum{Value: f.Next, Wraps: f.NextWraps} }
+
 // IsWaiting reports whether f has no pass yet, because it collects the changes of a metric for a while.
-func (f FanOut) IsWaiting() bool { return f.Current == 0 }
+func (f FanOut) IsWaiting() bool { return f.Sending().IsZero() }
 
 // Owed returns the amount that an owner has not been sent yet.
-func (f FanOut) Owed(owner uint64) int64 {
+func (f FanOut) Owed(owner uint64) graph.Sum {
 	if owner < f.Cursor {
-		return f.Next
+		return f.Collected()
 	}
-	return f.Current + f.Next
+	return f.Sending().Plus(f.Collected())
 }
 
 // FanOuts lists the unfinished fan-outs of a shard, ordered by key. It is immutable once shared.

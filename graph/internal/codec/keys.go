@@ -31,6 +31,7 @@ const (
 	LocalRetention   = 'h' // LogRetention
 	LocalTimelines   = 'e' // Timelines
 	LocalBackfills   = 'k' // BackfillCursors
+	LocalUnannounced = 'n' // BackfillCursors; see AnnouncementStep
 	LocalPurge       = 'g' // Purge
 	LocalLoad        = 'l' // UploadState of the current or last bulk load
 	LocalRestore     = 'x' // UploadState of the current or last restore
@@ -44,7 +45,7 @@ const (
 // a hash slot.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
-	LocalPurge, LocalLoad, LocalWriters, LocalLevel, LocalTimelines,
+	LocalPurge, LocalLoad, LocalWriters, LocalLevel, LocalTimelines, LocalUnannounced,
 	LocalRetention, LocalBackfills, LocalRestore, LocalChange, LocalOutbox, LocalStreams,
 }
 
@@ -225,11 +226,11 @@ func IsKnownKey(k []byte) bool {
 }
 
 // InBackup reports whether backups include a row. They omit the change log, the state of bulk loads,
-// request IDs and writers.
+// request IDs, writers and the progress of announcements.
 func InBackup(key []byte) bool {
 	switch {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
-		return key[6] != LocalChange && key[6] != LocalLoad && key[6] != LocalWriters
+		return key[6] != LocalChange && key[6] != LocalLoad && key[6] != LocalWriters && key[6] != LocalUnannounced
 	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe && len(key) >= kindPrefixSize:
 		return key[4] != slotRequestExpiry && key[4] != slotRequest
 	}

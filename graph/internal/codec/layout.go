@@ -13,17 +13,18 @@ import (
 // Go declaration does not matter. Add a new field at the end of its list, or list it as "-Name" if it is not
 // stored. Never remove or move a stored field.
 var layouts = indexLayouts(
-	layoutOf[Adjustment]("ID Counter Delta Type TotalDeltas"),
+	layoutOf[Adjustment]("ID Counter Delta Type TotalDeltas Wraps"),
+	layoutOf[AnnouncementStep]("BackfillStep IDs"),
 	layoutOf[BackfillCursor]("DerivedName UpTo"),
 	layoutOf[BackfillStep]("DerivedName From To"),
 	layoutOf[Barrier]("Position EdgeTime"),
 	layoutOf[ClearList]("List"),
-	layoutOf[Correction]("Counter Delta"),
+	layoutOf[Correction]("Counter Delta Wraps"),
 	layoutOf[Corrections]("Incident Deltas"),
 	layoutOf[CounterState]("Value ExpireAt"),
 	layoutOf[DerivedName]("Vertex Metric Over"),
 	layoutOf[Erasure]("Edge Since Until"),
-	layoutOf[FanOut]("Key Cursor Current Next"),
+	layoutOf[FanOut]("Key Cursor Current Next CurrentWraps NextWraps"),
 	layoutOf[FanOutKey]("Counter Vertex Period"),
 	layoutOf[initCommand]("Schema Shards"),
 	layoutOf[JobCursor]("Type Dir Next Time"),

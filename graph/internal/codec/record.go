@@ -26,6 +26,7 @@ import (
 //	         | ±expiration time                    if flagExpires
 //	         | sending shard | its position        if flagSource
 //	         | period                              if flagPeriod
+//	         | ±wraps                              if flagWraps
 //	state  = "key" | "value"                       for RecState and RecJobEnded
 //
 // Deltas are relative to the previous record. Positions increase and may have gaps. A row is keyed
@@ -135,12 +136,14 @@ const (
 	flagOldLabels
 	flagSource
 	flagPeriod
+	flagWraps
+	flagIncomplete
 )
 
 // bodyFlags holds the flags that a record with each body may have.
 var bodyFlags = [...]uint64{
 	edgeBody:  flagProps | flagCause | flagNewest | flagOldLabels,
-	valueBody: flagCause | flagKey | flagExpires | flagDeleted | flagSource | flagPeriod,
+	valueBody: flagCause | flagKey | flagExpires | flagDeleted | flagSource | flagPeriod | flagWraps | flagIncomplete,
 	stateBody: 0,
 }
 
@@ -172,6 +175,9 @@ type Record struct {
 	Deleted  bool         // for RecCounter, the counter was removed
 	ExpireAt int64        // for RecCounter, in Unix microseconds; 0 if the counter does not expire
 
+	Wraps      int64 // for RecDerived, the rest of its delta; see graph.Sum
+	Incomplete bool  // for RecCounter and RecPeriod, the derived counter was still being computed
+
 	// Source identifies the outbox record in a RecDerived that its receiver has logged. It is zero otherwise.
 	Source StreamPosition
 }
@@ -185,7 +191,21 @@ func (r *Record) flags() uint64 {
 		flagIf(r.ExpireAt != 0, flagExpires) |
 		flagIf(r.Deleted, flagDeleted) |
 		flagIf(r.Source.Position != 0, flagSource) |
-		flagIf(r.Period != 0, flagPeriod)
+		flagIf(r.Period != 0, flagPeriod) |
+		flagIf(r.Wraps != 0, flagWraps) |
+		flagIf(r.Incomplete, flagIncomplete)
+}
+
+// DerivedDelta returns what a RecDerived adds.
+func (r *Record) DerivedDelta() graph.Sum { return graph.Sum{Value: r.Value, Wraps: r.Wraps} }
+
+// Overflowed reports whether the derived counter of a RecCounter or RecPeriod was graph.Overflowed before the change,
+// and whether it is afterward. Both are false for other counters.
+func (r *Record) Overflowed() (before, after bool) {
+	if r.Cause != graph.CauseDerived {
+		return false, false
+	}
+	return r.Value-r.Delta == graph.Overflowed, r.Value == graph.Overflowed
 }
 
 // Counter returns the counter of a RecCounter, RecPeriod or RecDerived.
@@ -316,6 +336,9 @@ func appendValueBody(b []byte, r *Record, flags uint64) []byte {
 	}
 	if flags&flagPeriod != 0 {
 		b = binary.AppendUvarint(b, uint64(r.Period))
+	}
+	if flags&flagWraps != 0 {
+		b = binary.AppendVarint(b, r.Wraps)
 	}
 	return b
 }
@@ -467,6 +490,7 @@ func (r *RowReader) readValue(flags uint64) {
 	in := &r.in
 	rec := &r.Rec
 	rec.Deleted = flags&flagDeleted != 0
+	rec.Incomplete = flags&flagIncomplete != 0
 	rec.Metric = graph.Metric(in.Uint16())
 	if flags&flagKey != 0 {
 		key := in.Bytes()
@@ -486,6 +510,9 @@ func (r *RowReader) readValue(flags uint64) {
 	}
 	if flags&flagPeriod != 0 {
 		rec.Period = graph.Period(in.Uint32())
+	}
+	if flags&flagWraps != 0 {
+		rec.Wraps = in.Varint()
 	}
 }
 

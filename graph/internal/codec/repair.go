@@ -53,6 +53,7 @@ type Corrections struct {
 type Correction struct {
 	Counter graph.CounterRef
 	Delta   int64
+	Wraps   int64 // completes Delta to a graph.Sum
 }
 
 // Encode returns the command encoded for the Raft log.
@@ -86,6 +87,7 @@ type Adjustment struct {
 	Delta       int64
 	Type        graph.EdgeType
 	TotalDeltas [4]int64 // indexed by direction
+	Wraps       int64    // completes Delta to a graph.Sum
 }
 
 // Encode returns the command encoded for the Raft log.

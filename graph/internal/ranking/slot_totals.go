@@ -140,6 +140,12 @@ func (t *slotTotals) apply(rec *codec.Record) {
 		s.Totals.Replace(graph.EdgeTotal(rec.List.Type), 1, 0)
 	case codec.RecCounter: // Delta may have wrapped around, but the former value is still exact.
 		s.Totals.Replace(graph.MetricTotal(rec.List.Vertex.Type, rec.Metric), rec.Value-rec.Delta, rec.Value)
+		switch before, after := rec.Overflowed(); {
+		case after && !before:
+			s.Totals.CountOverflowed(rec.List.Vertex.Type, rec.Metric, 1)
+		case before && !after:
+			s.Totals.CountOverflowed(rec.List.Vertex.Type, rec.Metric, -1)
+		}
 		if rec.ExpireAt != 0 {
 			t.expireBy(t.First+graph.Slot(i), rec.ExpireAt)
 		}
@@ -215,7 +221,7 @@ func (t *slotTotals) addRow(totals *graph.Totals, v *view.View, it kv.Iterator) 
 		return err
 	}
 	if hasMetrics {
-		validUntil, err := codec.AddMetrics(totals, owner.Type, value, v.Now)
+		validUntil, err := codec.AddMetrics(totals, v.Schema, owner.Type, value, v.Now)
 		if err == nil && validUntil != counter.Never {
 			t.expireBy(graph.SlotOf(owner), validUntil)
 		}

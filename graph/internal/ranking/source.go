@@ -2,6 +2,7 @@ package ranking
 
 import (
 	"context"
+	"errors"
 	"math"
 
 	"github.com/lianadb/liana/edgelist"
@@ -53,12 +54,15 @@ func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 		metric := graph.CounterRef{Vertex: vertex, Metric: s.def.Metric}
 		var window windowSum
 		err := s.view.ReadPeriods(metric, ps.Calendar, s.periods, func(p graph.PeriodValue) {
-			window = window.plus(p.Value)
+			window = window.plusPeriod(s.view.Schema, &metric, p.Value)
 		})
 		return window.score(), err
 	}
 	if s.def.Metric != 0 {
 		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
+		if errors.Is(err, graph.ErrSumOverflowed) {
+			return overflowedScore, nil
+		}
 		s.expiry.observe(c)
 		return graph.Score{Sum: c.Value}, err
 	}
@@ -162,7 +166,7 @@ func (s viewSource) scanPeriods(
 		periods, err = codec.AppendCounters(periods[:0], s.view.Schema, s.rows.Key(), value, 0)
 		for _, p := range periods {
 			if c := p.Counter; s.periods.Since <= c.Period && c.Period < s.periods.Until {
-				windows[c.Vertex.ID] = windows[c.Vertex.ID].plus(p.Value)
+				windows[c.Vertex.ID] = windows[c.Vertex.ID].plusPeriod(s.view.Schema, &c, p.Value)
 			}
 		}
 		return err
@@ -209,6 +213,10 @@ func (s viewSource) countRow(it kv.Iterator) (graph.Score, error) {
 	if !isList {
 		row, err := counter.ParseRow(value)
 		c := row.Get(uint16(s.def.Metric)-1, s.view.Now)
+		metric := graph.CounterRef{Vertex: graph.Vertex{Type: s.def.Vertex}, Metric: s.def.Metric}
+		if s.view.Schema.IsOverflowed(&metric, c.Value) {
+			return overflowedScore, nil
+		}
 		s.expiry.observe(c)
 		return graph.Score{Sum: c.Value}, err
 	}

@@ -151,6 +151,8 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 			onSplit(c.Child, child)
 		}
 		return nil
+	case c.Withheld && c.Value == graph.Overflowed && def.RanksMetricOf(&c.Counter):
+		newBound = func(int64) int64 { return overflowedScore.Sum }
 	case c.Kind == graph.CounterChanged && def.RanksMetricOf(&c.Counter) && def.Periods == nil:
 		newBound = func(int64) int64 { return c.Value }
 	case c.Kind == graph.PeriodChanged && def.RanksMetricOf(&c.Counter) && def.Periods != nil:

@@ -10,6 +10,8 @@ import (
 type windowSum struct {
 	sum  graph.Total
 	peak int64 // of the positive periods, up to math.MaxInt64
+	// overflowed is set if the value of a period does not fit in an int64.
+	overflowed bool
 }
 
 func (w windowSum) plus(value int64) windowSum {
@@ -18,8 +20,21 @@ func (w windowSum) plus(value int64) windowSum {
 	return w
 }
 
+// plusPeriod is like plus for the stored value of a period of c.
+func (w windowSum) plusPeriod(s *graph.Schema, c *graph.CounterRef, value int64) windowSum {
+	w.overflowed = w.overflowed || s.IsOverflowed(c, value)
+	return w.plus(value)
+}
+
+// overflowedScore ranks a derived counter that does not fit above all others, which makes the router refuse the result.
+var overflowedScore = graph.Score{Sum: math.MaxInt64}
+
 // score returns the sum, limited to the range from 0 to math.MaxInt64. No ranking includes a lower count.
 func (w windowSum) score() graph.Score {
+	if w.overflowed {
+		return overflowedScore
+	}
+
 	sum, fits := w.sum.Int64()
 	if !fits && w.sum.High >= 0 {
 		sum = math.MaxInt64

@@ -103,6 +103,9 @@ var commands = [256]command{
 	codec.CmdBackfill: decoded(droppedInRestore, func(m *Machine, c codec.BackfillStep) (any, error) {
 		return nil, m.derived.applyBackfill(c)
 	}),
+	codec.CmdAnnounce: decoded(droppedInRestore, func(m *Machine, c codec.AnnouncementStep) (any, error) {
+		return nil, m.derived.applyAnnouncement(c)
+	}),
 	codec.CmdFanOut: decoded(deferrable|droppedInRestore, func(m *Machine, c codec.FanOutKey) (any, error) {
 		return nil, m.derived.applyFanOut(c)
 	}),

@@ -113,7 +113,7 @@ func (m *Machine) applyRecord(from uint32, rec *codec.Record) error {
 		logged := *rec
 		logged.Source = codec.StreamPosition{Shard: from, Position: rec.Position}
 		m.log.appendInternal(logged)
-		return m.counters.addDerived(rec.Counter(), rec.Value)
+		return m.counters.addDerived(rec.Counter(), rec.DerivedDelta())
 	}
 	return kv.Corruptionf("unexpected record kind %d in a delivery", rec.Kind)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -34,16 +35,17 @@ type derivedCounters struct {
 	backfills      codec.BackfillCursors // shared with views, so it is replaced and never modified
 	backfillsDirty bool
 	fanOuts        fanOutSet
+	announcements  announcementSet
 
 	// deltas holds each counter's net change in the current Raft entry. order lists those counters in
 	// the order in which they first changed.
-	deltas map[graph.CounterRef]int64
+	deltas map[graph.CounterRef]graph.Sum
 	order  []graph.CounterRef
 
 	// unsent holds the changes of amounts in the current command that are not in deltas yet. A command thus
 	// visits the owners of a vertex once, however many of its edges it changes. unsentOrder lists the keys, and
 	// periods lists those that have a period under the key of their total.
-	unsent      map[summand]int64
+	unsent      map[summand]graph.Sum
 	unsentOrder []summand
 	periods     map[summand][]graph.Period
 }
@@ -65,11 +67,17 @@ func inList(v graph.Vertex, t graph.EdgeType) graph.ListKey {
 }
 
 func (dc *derivedCounters) load() error {
+	if err := dc.announcements.load(dc.rows); err != nil {
+		return err
+	}
 	return loadRow(dc.rows, codec.LocalBackfills, &dc.backfills, codec.DecodeBackfills)
 }
 
 func (dc *derivedCounters) write(b kv.Batch) error {
 	if err := dc.fanOuts.write(b); err != nil {
+		return err
+	}
+	if err := dc.announcements.write(b, dc.rows); err != nil {
 		return err
 	}
 	if !dc.backfillsDirty {
@@ -82,10 +90,23 @@ func (dc *derivedCounters) write(b kv.Batch) error {
 	return b.Set(dc.rows.key(codec.LocalBackfills), dc.backfills.Encode())
 }
 
+// share returns the remaining work for a view.
+func (dc *derivedCounters) share() view.DerivedWork {
+	return view.DerivedWork{
+		Backfills:     dc.backfills,
+		FanOuts:       dc.fanOuts.share(),
+		Announcements: dc.announcements.cursors,
+	}
+}
+
 // split returns the state for the new shard of a split. Keys are ordered by slot, so both
-// shards can continue from the same backfill cursors.
+// shards can continue from the same cursors.
 func (dc *derivedCounters) split(child shardRows) *derivedCounters {
-	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
+	next := &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
+	if cursors := dc.announcements.cursors; len(cursors) > 0 {
+		next.announcements.set(cursors)
+	}
+	return next
 }
 
 // edgeChanged updates the derived counters after rec has changed an inverse edge. Its reads reflect earlier
@@ -135,7 +156,7 @@ func (dc *derivedCounters) weightChanged(s summand, rec *codec.Record) error {
 	}
 
 	before, after := weightsOf(rec, s.def.Weights)
-	if err := dc.amountChanged(s, after-before); err != nil || s.def.Periods == nil {
+	if err := dc.amountChanged(s, graph.Difference(after, before)); err != nil || s.def.Periods == nil {
 		return err
 	}
 
@@ -144,14 +165,14 @@ func (dc *derivedCounters) weightChanged(s summand, rec *codec.Record) error {
 	if rec.Kind == codec.RecUpdate {
 		oldTime = rec.OldTime
 	}
-	if err := dc.periodChanged(s, s.def.Periods.PeriodOf(oldTime), -before); err != nil {
+	if err := dc.periodChanged(s, s.def.Periods.PeriodOf(oldTime), graph.Sum{Value: -before}); err != nil {
 		return err
 	}
-	return dc.periodChanged(s, s.def.Periods.PeriodOf(rec.Time), after)
+	return dc.periodChanged(s, s.def.Periods.PeriodOf(rec.Time), graph.Sum{Value: after})
 }
 
 // metricChanged updates the derived counters after delta has been added to the total or to a period of a metric.
-func (dc *derivedCounters) metricChanged(c graph.CounterRef, delta int64) (err error) {
+func (dc *derivedCounters) metricChanged(c graph.CounterRef, delta graph.Sum) (err error) {
 	def, ok := dc.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
 	if !ok {
 		return nil
@@ -204,7 +225,7 @@ func (dc *derivedCounters) amountsOf(s summand) (amounts []graph.PeriodValue, er
 }
 
 // periodChanged is like amountChanged for a period of s. It does nothing unless the counter keeps that period.
-func (dc *derivedCounters) periodChanged(s summand, p graph.Period, delta int64) error {
+func (dc *derivedCounters) periodChanged(s summand, p graph.Period, delta graph.Sum) error {
 	if !s.def.Periods.Keeps(p, dc.meta.clock.Now) {
 		return nil
 	}
@@ -212,8 +233,8 @@ func (dc *derivedCounters) periodChanged(s summand, p graph.Period, delta int64)
 }
 
 // amountChanged arranges for finishCommand to add delta to the counter of each owner of s.
-func (dc *derivedCounters) amountChanged(s summand, delta int64) error {
-	if delta == 0 {
+func (dc *derivedCounters) amountChanged(s summand, delta graph.Sum) error {
+	if delta.AtLevel(dc.meta.featureLevel).IsZero() {
 		return nil
 	}
 
@@ -230,8 +251,13 @@ func (dc *derivedCounters) amountChanged(s summand, delta int64) error {
 		}
 	}
 
-	dc.unsent[s] += delta
+	dc.unsent[s] = dc.plus(dc.unsent[s], delta)
 	return nil
+}
+
+// plus adds two deltas as the shard's feature level requires.
+func (dc *derivedCounters) plus(a, b graph.Sum) graph.Sum {
+	return a.Plus(b).AtLevel(dc.meta.featureLevel)
 }
 
 // finishCommand passes the command's changes of amounts on to the owners.
@@ -252,8 +278,8 @@ func derivedCounter(d *graph.Derived, owner uint64) graph.CounterRef {
 }
 
 // add arranges for finishEntry to add a change of the amount of s to the counter of one owner.
-func (dc *derivedCounters) add(s summand, owner uint64, delta int64) {
-	if delta == 0 {
+func (dc *derivedCounters) add(s summand, owner uint64, delta graph.Sum) {
+	if delta.AtLevel(dc.meta.featureLevel).IsZero() {
 		return
 	}
 
@@ -262,7 +288,7 @@ func (dc *derivedCounters) add(s summand, owner uint64, delta int64) {
 	if _, ok := dc.deltas[c]; !ok {
 		dc.order = append(dc.order, c)
 	}
-	dc.deltas[c] += delta
+	dc.deltas[c] = dc.plus(dc.deltas[c], delta)
 }
 
 // finishEntry applies each counter's net change from the current Raft entry. If another shard owns
@@ -270,7 +296,7 @@ func (dc *derivedCounters) add(s summand, owner uint64, delta int64) {
 func (dc *derivedCounters) finishEntry() error {
 	for _, c := range dc.order {
 		delta := dc.deltas[c]
-		if delta == 0 {
+		if delta.IsZero() {
 			continue
 		}
 
@@ -281,7 +307,8 @@ func (dc *derivedCounters) finishEntry() error {
 				List:     graph.ListKey{Vertex: c.Vertex},
 				Metric:   c.Metric,
 				Period:   c.Period,
-				Value:    delta,
+				Value:    delta.Value,
+				Wraps:    delta.Wraps,
 			}
 			dc.log.add(&rec)
 			dc.streams.send(shard, &rec)
@@ -402,7 +429,7 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.Vert
 			return reached, err
 		}
 		for _, a := range amounts {
-			if err := dc.amountChanged(s.in(a.Period), a.Value); err != nil {
+			if err := dc.amountChanged(s.in(a.Period), graph.Sum{Value: a.Value}); err != nil {
 				return reached, err
 			}
 		}

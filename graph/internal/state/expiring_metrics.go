@@ -26,7 +26,7 @@ func (cs *counterSet) counterExpired(row []byte, field uint16, value int64) erro
 
 	// The former value in the record is 0, because that is what readers have seen since the time of the expiry.
 	cs.markChanged(c, 0, graph.CauseExpiry)
-	return cs.onMetricChanged(c, -value)
+	return cs.onMetricChanged(c, graph.Difference(0, value))
 }
 
 // summedValue returns what the total of a metric adds to derived counters. An expired one counts until counterExpired

@@ -89,8 +89,8 @@ func (s summand) key() codec.FanOutKey {
 }
 
 // fanOut starts to send delta to the owners of s.
-func (dc *derivedCounters) fanOut(s summand, delta int64) error {
-	if delta == 0 {
+func (dc *derivedCounters) fanOut(s summand, delta graph.Sum) error {
+	if delta.IsZero() {
 		return nil
 	}
 
@@ -108,12 +108,12 @@ func (dc *derivedCounters) fanOut(s summand, delta int64) error {
 	}
 
 	if running {
-		f.Next += delta
+		next := dc.plus(f.Collected(), delta)
+		f.Next, f.NextWraps = next.Value, next.Wraps
 		dc.fanOuts.put(f)
 		return nil
 	}
-	f.Current = delta
-	return dc.visitOwners(s, f)
+	return dc.visitOwners(s, codec.NewFanOut(f.Key, delta))
 }
 
 // applyFanOut applies CmdFanOut.
@@ -137,8 +137,8 @@ func (dc *derivedCounters) startWaitingFanOuts() error {
 		if !f.IsWaiting() {
 			continue
 		}
-		if f.Next != 0 && !dc.work.allows(i) {
-			dc.fanOuts.put(codec.FanOut{Key: f.Key, Current: f.Next})
+		if !f.Collected().IsZero() && !dc.work.allows(i) {
+			dc.fanOuts.put(codec.NewFanOut(f.Key, f.Collected()))
 			continue
 		}
 
@@ -160,11 +160,11 @@ func (dc *derivedCounters) startWaitingFanOuts() error {
 func (dc *derivedCounters) continueFanOut(f codec.FanOut) error {
 	dc.fanOuts.remove(f.Key)
 	if f.IsWaiting() {
-		f = codec.FanOut{Key: f.Key, Current: f.Next}
+		f = codec.NewFanOut(f.Key, f.Collected())
 	}
 
 	def := codec.FindDerivedCounter(dc.meta.schema, f.Key.Counter)
-	if def == nil || f.Current == 0 {
+	if def == nil || f.Sending().IsZero() {
 		return nil // The counter has been dropped, or nothing has changed.
 	}
 
@@ -191,11 +191,11 @@ func (dc *derivedCounters) visitOwners(s summand, f codec.FanOut) error {
 			dc.fanOuts.put(f)
 			return nil
 		}
-		dc.add(s, it.Edge().Neighbor, f.Current)
+		dc.add(s, it.Edge().Neighbor, f.Sending())
 	}
 
-	if f.Next != 0 {
-		dc.fanOuts.put(codec.FanOut{Key: f.Key, Current: f.Next})
+	if !f.Collected().IsZero() {
+		dc.fanOuts.put(codec.NewFanOut(f.Key, f.Collected()))
 	}
 	return owners.wrap(it.Err())
 }
@@ -213,7 +213,7 @@ func (dc *derivedCounters) ownerChanged(s summand, owner uint64, delta int64) er
 	amounts, err := dc.amountsOf(s)
 	dc.work.charge(max(len(amounts), 1) * (seekWork + labelWork*len(s.def.Weights)))
 	for _, a := range amounts {
-		dc.add(s.in(a.Period), owner, delta*a.Value)
+		dc.add(s.in(a.Period), owner, signed(delta, graph.Sum{Value: a.Value}))
 	}
 	return err
 }
@@ -221,9 +221,9 @@ func (dc *derivedCounters) ownerChanged(s summand, owner uint64, delta int64) er
 // correctForUnsent corrects the counter of a new or former owner for the changes that have not been sent yet. The
 // former owner lacks them, and the new one will get them although its count includes them.
 func (dc *derivedCounters) correctForUnsent(s summand, owner uint64, delta int64) error {
-	dc.add(s, owner, -delta*dc.unsent[s])
+	dc.add(s, owner, signed(-delta, dc.unsent[s]))
 	for _, p := range dc.periods[s] {
-		dc.add(s.in(p), owner, -delta*dc.unsent[s.in(p)])
+		dc.add(s.in(p), owner, signed(-delta, dc.unsent[s.in(p)]))
 	}
 
 	running := slices.Clone(dc.fanOuts.list.Of(s.key()))
@@ -233,7 +233,7 @@ func (dc *derivedCounters) correctForUnsent(s summand, owner uint64, delta int64
 
 	owners, err := dc.lists.count(s.owners())
 	for _, f := range running {
-		dc.add(s.in(f.Key.Period), owner, -delta*f.Owed(owner))
+		dc.add(s.in(f.Key.Period), owner, signed(-delta, f.Owed(owner)))
 
 		// A fan-out must not outlive the last owner, because a bulk load adds owners without this correction.
 		if err == nil && owners == 0 {
@@ -241,4 +241,12 @@ func (dc *derivedCounters) correctForUnsent(s summand, owner uint64, delta int64
 		}
 	}
 	return dc.lists.tolerate(s.owners(), err)
+}
+
+// signed multiplies an amount by 1 or -1.
+func signed(sign int64, amount graph.Sum) graph.Sum {
+	if sign < 0 {
+		return amount.Negated()
+	}
+	return amount
 }

@@ -240,6 +240,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("page token",
 		[]byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Cluster: 7}}.Encode(graphtest.PageKey, &q)))
 	addPeriodFormats(t, line)
+	addSumFormats(line)
 	line("key totals checkpoint", codec.RankingCheckpointKey(3, ""))
 	line("totals checkpoint", codec.TotalsCheckpoint{
 		Position: 300, Timeline: 4, First: 700,
@@ -307,6 +308,28 @@ edges: [{name: published, from: user, to: note}]
 rankings: [{name: trending, metric: views, window: 3d}]`))
 	graphtest.Must(t, err)
 	line("schema with periods", schema.Encode())
+}
+
+// addSumFormats adds the encodings of derived counters that do not fit in 64 bits or are incomplete.
+func addSumFormats(line func(string, []byte)) {
+	name := codec.DerivedName{Vertex: 1, Metric: 2, Over: 4}
+	c := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 7}, Metric: 2, Period: 480_000}
+	line("key excess", codec.ExcessRef(&c).Row)
+	line("excess", counter.AppendRow(nil, codec.ExcessFields(graph.Sum{Value: -4, Wraps: 1}), 0b11))
+	line("wide fan-out", codec.FanOut{Key: codec.FanOutKey{Counter: name}, CurrentWraps: 1, NextWraps: -1}.Encode())
+	line("cmd adjust wide", codec.Adjustment{ID: "a", Counter: c, Delta: 3, Wraps: 1}.Encode())
+	line("cmd correct wide", codec.Corrections{Deltas: []codec.Correction{{Counter: c, Delta: 3, Wraps: 1}}}.Encode())
+
+	w := codec.RowWriter{ChangeLog: true}
+	owner := graph.ListKey{Vertex: c.Vertex}
+	w.Add(&codec.Record{Position: 1, Kind: codec.RecDerived, List: owner, Metric: 2, Value: 3, Wraps: -1})
+	w.Add(&codec.Record{Position: 2, Kind: codec.RecCounter, List: owner, Metric: 2, Value: 3, Incomplete: true})
+	line("row of sums", w.Buf)
+
+	name.Over = 0
+	step := codec.BackfillStep{DerivedName: name, To: codec.PrefixOf(c.Vertex)}
+	line("cmd announce", codec.AnnouncementStep{BackfillStep: step, IDs: []uint64{7}}.Encode())
+	line("key announcements", codec.AppendLocalKey(nil, 3, codec.LocalUnannounced))
 }
 
 func sampleRecords() []codec.Record {

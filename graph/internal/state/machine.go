@@ -168,8 +168,8 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		lists:    m.lists,
 		counters: m.counters,
 		work:     &m.work,
-		deltas:   map[graph.CounterRef]int64{},
-		unsent:   map[summand]int64{},
+		deltas:   map[graph.CounterRef]graph.Sum{},
+		unsent:   map[summand]graph.Sum{},
 		periods:  map[summand][]graph.Period{},
 	}
 	m.counters.onMetricChanged = m.derived.metricChanged
@@ -316,6 +316,7 @@ func (m *Machine) applyInit(body []byte) error {
 		m.meta.setSchema(schema)
 		m.log.appendState(m.log.rows.key(codec.LocalSchema), schema.Encode())
 		m.derived.startBackfills(old)
+		m.derived.startAnnouncements(old)
 		m.purge.start(old.Version)
 		return nil
 	}

@@ -41,6 +41,7 @@ func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
 				r.backupAndRestore()
 			}
 			r.runSteps(100)
+			r.announceCounters()
 			r.compareStores()
 			r.dropTypes()
 			r.compareStores()
@@ -124,6 +125,7 @@ func replicatedState(m *state.Machine) string {
 		fmt.Fprintln(&b, "job", *job)
 	}
 	fmt.Fprintln(&b, "fan-outs", m.Applied().FanOuts)
+	fmt.Fprintln(&b, "announcements", m.Applied().Announcements)
 	fmt.Fprintln(&b, "purge", m.Applied().Purge)
 	fmt.Fprintf(&b, "load %+v\n", m.Applied().Load)
 	for _, s := range m.Streams() {
@@ -369,6 +371,26 @@ func (r *reopenTest) bulkLoad(commit bool) {
 		}
 	}
 	phase(codec.UploadOpRelease)
+}
+
+// announceCounters makes the derived counters incomplete and then complete, and starts to announce them.
+func (r *reopenTest) announceCounters() {
+	s := r.running
+	grown := r.grow(s.machines[0].Applied().Schema)
+	incomplete := grown.Recomputing(grown.DerivedCounters())
+	for _, schema := range []*graph.Schema{incomplete, incomplete.Completed(incomplete.IncompleteCounters())} {
+		for _, id := range s.ids() {
+			s.apply(s.machines[id], true, codec.EncodeInit(schema, 2))
+		}
+	}
+
+	for _, id := range s.ids() {
+		m := s.machines[id]
+		graphtest.Commit(r.t, m)
+		step, err := m.Views().Peek().NextAnnouncement(1, 100)
+		graphtest.Must(r.t, err)
+		s.apply(m, false, step.Encode())
+	}
 }
 
 // dropTypes drops most types in one shard after another, and purges them between random commands.

@@ -70,7 +70,7 @@ func (cs *counterSet) addWithPeriod(
 	}
 
 	// The period can overflow before the total does, because a Put changes only one of them.
-	if sum := old.Value + delta; (sum < old.Value) != (delta < 0) || cs.isTooLargeToSum(&period, old.Value, sum) {
+	if sum := old.Value + delta; (sum < old.Value) != (delta < 0) {
 		effect.Outcome = counter.Overflow
 		return effect, nil
 	}
@@ -124,7 +124,7 @@ func (cs *counterSet) addToPeriod(c graph.CounterRef, delta int64, cause graph.C
 	}
 
 	cs.markChanged(c, value-delta, cause)
-	return cs.onMetricChanged(c, delta)
+	return cs.onMetricChanged(c, graph.Difference(value, value-delta))
 }
 
 // changePeriod adds to the period of c without changing the total. It does nothing unless that period is kept.
@@ -133,15 +133,23 @@ func (cs *counterSet) changePeriod(c graph.CounterRef, delta int64, cause graph.
 		return nil
 	}
 
-	// Only the record of the total tells tokens and rankings that the slot has changed.
+	if err := cs.markTotalChanged(c, cause); err != nil {
+		return err
+	}
+	return cs.addToPeriod(c, delta, cause)
+}
+
+// markTotalChanged arranges for a record of the total of c, even if that keeps its value. Each change of a period needs
+// one, because only that record tells tokens and rankings that the slot has changed.
+func (cs *counterSet) markTotalChanged(c graph.CounterRef, cause graph.Cause) error {
 	total := graph.CounterRef{Vertex: c.Vertex, Metric: c.Metric}
 	current, err := cs.state.Get(cs.ref(&total), cs.meta.clock.Now)
 	if err != nil {
 		return err
 	}
-	cs.markChanged(total, current.Value, cause)
 
-	return cs.addToPeriod(c, delta, cause)
+	cs.markChanged(total, current.Value, cause)
+	return nil
 }
 
 // setPeriod is like changePeriod, but sets the value. The metric must have periods.

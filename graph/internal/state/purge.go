@@ -80,6 +80,10 @@ func (p *purger) applyStep(step codec.PurgeStep) error {
 			if _, err := p.counters.state.Edit(remove, p.meta.clock.Now); err != nil {
 				return err
 			}
+		} else if c, ok := codec.ParseExcessKey(key); ok && p.meta.serves(c.Slot()) {
+			if err := p.counters.state.PutRow(codec.ExcessRef(&c), nil); err != nil {
+				return err
+			}
 		}
 	}
 

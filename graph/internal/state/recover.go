@@ -187,7 +187,7 @@ func (m *Machine) applyCorrections(c codec.Corrections) error {
 		if codec.CompareCounters(d.Counter, r.Loss.Corrected) <= 0 || !m.servesDerived(d.Counter) {
 			continue
 		}
-		if err := m.counters.addDerived(d.Counter, d.Delta); err != nil {
+		if err := m.counters.addDerived(d.Counter, graph.Sum{Value: d.Delta, Wraps: d.Wraps}); err != nil {
 			return err
 		}
 

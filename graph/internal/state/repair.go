@@ -63,7 +63,7 @@ func (m *Machine) applyAdjust(a codec.Adjustment) error {
 			return nil
 		}
 
-		return m.counters.addDerived(c, a.Delta)
+		return m.counters.addDerived(c, graph.Sum{Value: a.Delta, Wraps: a.Wraps})
 	}
 
 	total := m.lists.totals.Of(a.Type)

@@ -76,7 +76,7 @@ func (v *View) BackfillProgress() []graph.Backfill {
 	for _, f := range v.FanOuts {
 		name := f.Key.Counter
 		isListed := func(b graph.Backfill) bool { return b.Vertex == name.Vertex && b.Metric == name.Metric }
-		isIdle := f.IsWaiting() && f.Next == 0
+		isIdle := f.IsWaiting() && f.Collected().IsZero()
 		if !isIdle && v.Schema.IsIncomplete(name.Vertex, name.Metric) && !slices.ContainsFunc(out, isListed) {
 			slots := float64(v.Descriptor.Last-v.Descriptor.First) + 1
 			out = append(out, graph.Backfill{Vertex: name.Vertex, Metric: name.Metric, Done: 1 - 1/slots})

@@ -101,7 +101,8 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 		_, isExpiry := codec.ParseEdgeExpiryKey(key)
 		_, isReceipt := codec.ParseReceiptKey(key)
 		_, isPeriod := codec.ParsePeriodKey(key)
-		if !isExpiry && !isReceipt && !isPeriod && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
+		_, isExcess := codec.ParseExcessKey(key)
+		if !isExpiry && !isReceipt && !isPeriod && !isExcess && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
 			ok = it.SeekGE(nextTypedRows(key))
 			continue
 		}
@@ -120,10 +121,12 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 }
 
 // nextTypedRows returns the key at which the next rows with types begin, after a per-slot row without one. Among those
-// rows, only the expiry entries of edges, which sort first, and the receipts and periods of metrics have types.
+// rows, only the expiry entries of edges, which sort first, and the receipts, periods and excesses of metrics have
+// types.
 func nextTypedRows(key []byte) []byte {
 	slot := binary.BigEndian.Uint16(key)
-	for _, prefix := range [][]byte{codec.SlotReceiptPrefix(slot), codec.SlotPeriodPrefix(slot)} {
+	prefixes := [][]byte{codec.SlotReceiptPrefix(slot), codec.SlotPeriodPrefix(slot), codec.SlotExcessPrefix(slot)}
+	for _, prefix := range prefixes {
 		if bytes.Compare(key, prefix) < 0 {
 			return prefix
 		}
@@ -156,6 +159,9 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 	}
 	if r, isPeriod := codec.ParsePeriodKey(it.Key()); isPeriod {
 		return d.metric(r.Vertex.Type, r.Metric), nil
+	}
+	if c, isExcess := codec.ParseExcessKey(it.Key()); isExcess {
+		return d.metric(c.Vertex.Type, c.Metric), nil
 	}
 
 	owner, ok := codec.VertexOfKey(it.Key())

@@ -38,7 +38,7 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 		}
 
 		row := StoredRow{Key: append([]byte(nil), it.Key()...)}
-		switch {
+		switch _, isExcess := codec.ParseExcessKey(row.Key); {
 		case codec.IsListKey(row.Key):
 			row.Kind = codec.FamilyList
 			// The head is the first row of a list. Most lists have no other, so they need no lookup. A corrupt
@@ -51,7 +51,7 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 				continue
 			}
 
-		case codec.HoldsCounters(row.Key):
+		case codec.HoldsCounters(row.Key) || isExcess:
 			if codec.IsCounterKey(row.Key) {
 				row.Kind = codec.FamilyCounter
 				row.Owner = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(row.Key[2:])), ID: 0}

@@ -1263,7 +1263,9 @@ type DerivedPart struct {
 	Sum        int64                  `protobuf:"zigzag64,4,opt,name=sum,proto3" json:"sum,omitempty"`
 	Value      int64                  `protobuf:"zigzag64,5,opt,name=value,proto3" json:"value,omitempty"`
 	// A graph.Period, or 0 for the total.
-	Period        uint32 `protobuf:"varint,6,opt,name=period,proto3" json:"period,omitempty"`
+	Period uint32 `protobuf:"varint,6,opt,name=period,proto3" json:"period,omitempty"`
+	// How many times 2^64 must be added to sum - value to get the exact difference.
+	Wraps         int64 `protobuf:"zigzag64,7,opt,name=wraps,proto3" json:"wraps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1336,6 +1338,13 @@ func (x *DerivedPart) GetValue() int64 {
 func (x *DerivedPart) GetPeriod() uint32 {
 	if x != nil {
 		return x.Period
+	}
+	return 0
+}
+
+func (x *DerivedPart) GetWraps() int64 {
+	if x != nil {
+		return x.Wraps
 	}
 	return 0
 }
@@ -1449,7 +1458,7 @@ const file_peer_v1_check_proto_rawDesc = "" +
 	"\x12MarkCorruptRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x15\n" +
-	"\x13MarkCorruptResponse\"\xa3\x01\n" +
+	"\x13MarkCorruptResponse\"\xb9\x01\n" +
 	"\vDerivedPart\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
@@ -1457,7 +1466,8 @@ const file_peer_v1_check_proto_rawDesc = "" +
 	"\x06metric\x18\x03 \x01(\rR\x06metric\x12\x10\n" +
 	"\x03sum\x18\x04 \x01(\x12R\x03sum\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\x12R\x05value\x12\x16\n" +
-	"\x06period\x18\x06 \x01(\rR\x06period2\xf8\x04\n" +
+	"\x06period\x18\x06 \x01(\rR\x06period\x12\x14\n" +
+	"\x05wraps\x18\a \x01(\x12R\x05wraps2\xf8\x04\n" +
 	"\x05Check\x12N\n" +
 	"\rCheckReplicas\x12\x1d.peer.v1.CheckReplicasRequest\x1a\x1e.peer.v1.CheckReplicasResponse\x12H\n" +
 	"\vGetChecksum\x12\x1b.peer.v1.GetChecksumRequest\x1a\x1c.peer.v1.GetChecksumResponse\x125\n" +

@@ -122,8 +122,30 @@ func (s *adminService) export(
 		})
 		sent.add(sc.Schema, part.Counters)
 
+		if err := checkSumsFit(sc.Schema, q.Vertices, part); err != nil {
+			return err
+		}
+
 		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)
 	})
+}
+
+// checkSumsFit returns an error if a page has a derived counter that does not fit in 64 bits. t is the type of the
+// vertices whose values it has.
+func checkSumsFit(schema *graph.Schema, t graph.VertexType, part snapshot.ExportPage) error {
+	for _, c := range part.Counters {
+		if err := schema.CheckFits(&c.Counter, c.Value); err != nil {
+			return err
+		}
+	}
+
+	for _, v := range part.Values {
+		c := graph.CounterRef{Vertex: graph.Vertex{Type: t, ID: v.ID}, Metric: v.Metric}
+		if err := schema.CheckFits(&c, v.Value); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // A derivedSet holds the derived counters of which an export has sent rows. If one of them is then dropped or computed

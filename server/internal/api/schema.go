@@ -78,11 +78,6 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 			return nil, err
 		}
 
-		uncheckedSums, err := s.checkSummands(ctx, current, next)
-		if err != nil {
-			return nil, err
-		}
-
 		resp = &pb.PutSchemaResponse{
 			Version:  next.Version,
 			Changed:  next != current,
@@ -90,7 +85,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 			Warnings: abbreviate(next.Warnings(), maxListedWarnings),
 		}
 		if req.GetDryRun() || !req.GetConfirm() {
-			resp.ConfirmationReason = s.confirmationReason(ctx, current, next, uncheckedSums)
+			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)
 		}
 
 		if req.GetDryRun() {
@@ -174,15 +169,10 @@ func (s *adminService) finish(ctx context.Context, applied *graph.Schema, resp *
 }
 
 // confirmationReason returns why the user must confirm the schema change from current to next, or
-// "" if no confirmation is needed. uncheckedSums is the result of checkSummands.
-func (s *adminService) confirmationReason(
-	ctx context.Context, current, next *graph.Schema, uncheckedSums string,
-) string {
+// "" if no confirmation is needed.
+func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema) string {
 	const maxReasons = 3
 	reasons := abbreviate(next.RisksToPeriods(current), maxReasons)
-	if uncheckedSums != "" {
-		reasons = append(reasons, uncheckedSums)
-	}
 
 	// A search that fails counts as having found data.
 	if gaps, probe := next.UncoveredData(current); probe != nil {

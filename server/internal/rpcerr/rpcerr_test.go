@@ -44,7 +44,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrPrimaryUnreachable":  {graph.ErrPrimaryUnreachable, codes.Unavailable, "NO_LEADER", true},
 	"graph.ErrConnectionLost":      {graph.ErrConnectionLost, codes.Unavailable, "CONNECTION_LOST", true},
 	"graph.ErrNoEdge":              {graph.ErrNoEdge, codes.NotFound, "EDGE_NOT_FOUND", false},
-	"graph.ErrSummandTooLarge":     {graph.ErrSummandTooLarge, codes.OutOfRange, "OVERFLOW", false},
+	"graph.ErrSumOverflowed":       {graph.ErrSumOverflowed, codes.OutOfRange, "OVERFLOW", false},
 	"graph.ErrOverflow":            {graph.ErrOverflow, codes.OutOfRange, "OVERFLOW", false},
 	"graph.ErrDerived":             {graph.ErrDerived, codes.FailedPrecondition, "DERIVED_METRIC", false},
 	"graph.ErrRequestIDReused":     {graph.ErrRequestIDReused, codes.FailedPrecondition, "REQUEST_ID_REUSED", false},

@@ -106,7 +106,7 @@ var rules = []rule{
 
 	// The edge to get or update does not exist.
 	{graph.ErrNoEdge, "EDGE_NOT_FOUND", codes.NotFound, never, short},
-	// The sum does not fit in 64 bits, or a metric that a derived counter sums would exceed 10^13 in magnitude.
+	// The result of an increment, a window or a derived counter does not fit in 64 bits.
 	{graph.ErrOverflow, "OVERFLOW", codes.OutOfRange, never, short},
 	// The counter is derived from edges, so it is read-only.
 	{graph.ErrDerived, "DERIVED_METRIC", codes.FailedPrecondition, never, short},

@@ -229,7 +229,7 @@ func (c *Copy) applyCounter(from source, e *event) (consistent bool) {
 	if name == "" {
 		name = e.Vertex + " " + e.Metric
 	}
-	old := c.Counters[name]
+	old, existed := c.Counters[name]
 	if c.hasExpired(name, e.CommitTime) {
 		old = 0
 	}
@@ -237,7 +237,9 @@ func (c *Copy) applyCounter(from source, e *event) (consistent bool) {
 	if e.Deleted {
 		delete(c.Counters, name)
 	}
-	return e.Value == old+e.Delta
+
+	// The steps by which a new derived counter has reached its first value have no events.
+	return e.Value == old+e.Delta || !existed && e.Cause == "DERIVED"
 }
 
 // Expire deletes the counters that have expired at now, in Unix microseconds. A consumer must do

@@ -1,43 +1,51 @@
 package migrate_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
-func TestSumOfValuesThatCouldWrapIsRefused(t *testing.T) {
+func TestSumThatDoesNotFitIsRefusedUntilCorrected(t *testing.T) {
 	t.Parallel()
-	const notes = `
-vertices:
-  - {name: note, ids: string, metrics: [{name: views, periods: {step: 1d, keep: 7d}}, {name: stamp}]}
-`
-	const edges = "edges: [{name: published, from: user, to: note}]\n"
-	const sum = "{name: received, derived: {sum: views, over: published}, periods: {step: 1d, keep: 7d}}"
+	const (
+		notes    = "vertices:\n  - {name: note, metrics: [{name: views, periods: {step: 1d, keep: 7d}}]}\n"
+		edges    = "edges: [{name: published, from: user, to: note}]\n"
+		sum      = "{name: received, derived: {sum: views, over: published}, periods: {step: 1d, keep: 7d}}"
+		rankings = "rankings: [{name: ever, metric: received}, {name: week, metric: received, window: 3d}]\n"
+	)
 	n := clitest.StartNode(t, notes+"  - {name: user}\n"+edges)
-	withSum := clitest.WriteTempFile(t, notes+"  - {name: user, metrics: ["+sum+"]}\n"+edges)
-	wantRefusal := func(value string) {
-		t.Helper()
-		clitest.Run("schema", "put", withSum, "--yes", "--addr", n.Addr).
-			Expect(t, clitest.ExitFailed, "metric views of", "note:large", value, "10000000000000")
+	n.Run("counter incr note:1 views 9223372036854775807")
+	n.Run("counter incr note:2 views 5")
+	n.Run("counter incr note:3 views 7")
+	n.Run("edge add user:1 published note:1")
+	n.Run("edge add user:1 published note:2")
+	n.Run("edge add user:2 published note:3")
+	n.Run("schema put " + clitest.WriteTempFile(t, notes+"  - {name: user, metrics: ["+sum+"]}\n"+edges+rankings))
+
+	const refusal = "error:(?s).*user:1 received: the derived counter does not fit"
+	n.Await("counter get user:1 received", refusal)
+	n.Want("counter get user:1 received --since -2d", refusal)
+	n.Want("vertex get user:1 user:2 --metric received", refusal)
+	n.Want("export counters", refusal)
+	n.Want("export vertices --vertex-type user --metric received", refusal)
+	n.Want("counter get user:2 received", "received +7 ")
+	n.Await("ranking get ever", "error:(?s).*too large")
+	n.Await("ranking get week", "error:(?s).*too large")
+	n.Await("totals", "received +user +does not fit")
+	n.Run("check")
+
+	n.Run("counter incr note:1 views -- -9223372036854775800")
+	n.Await("counter get user:1 received", "received +12 ")
+	n.Await("counter get user:1 received --since -2d", `Z +12\n`)
+	n.Await("ranking get ever", `user:1 +12\n`)
+	n.Await("ranking get week", `user:1 +12\n`)
+	n.Await("totals", `received +user +19\n`)
+	n.Run("check")
+
+	changes := n.Want("watch --start oldest --until-caught-up --vertex user:1", `\b12\b`)
+	if strings.Contains(changes, "922337") {
+		t.Errorf("the watch has reported a sum that has wrapped around:\n%s", changes)
 	}
-
-	// The large note has no author yet, but could get one at any time.
-	n.Run("counter set note:small stamp 9223372036854775807")
-	n.Run("counter set note:small views 5")
-	n.Run("edge add user:1 published note:small")
-	n.Run("counter set note:large views 9223372036854775807")
-	wantRefusal("9223372036854775807")
-
-	// Only a period is too large.
-	n.Run("counter set note:large views 0")
-	n.Run("counter incr note:large views 20000000000000")
-	n.Run("counter set note:large views 0")
-	wantRefusal("20000000000000")
-
-	n.Run("counter delete note:large views")
-	n.Run("counter set note:large views 10000000000000")
-	n.Run("schema put " + withSum)
-	n.Run("edge add user:1 published note:large")
-	n.Await("counter get user:1 received --linearizable", "10000000000005")
 }

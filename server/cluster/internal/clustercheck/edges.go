@@ -42,6 +42,8 @@ func (c *pass) comparison() *check.Comparison {
 		Schema:  c.shards.Schema(),
 		Seed:    c.seed,
 		Report:  &c.report,
+
+		FeatureLevel: c.Map.Level,
 	}
 }
 
