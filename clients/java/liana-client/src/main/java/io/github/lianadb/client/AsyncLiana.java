@@ -180,16 +180,8 @@ public class AsyncLiana {
             return nothing();
         }
         List<Vertex> rows = List.copyOf(vertices);
-        var request = query.request.toBuilder().setVertices(Protos.batch(rows));
-        for (MetricWindow window : query.metricWindows) {
-            request.addMetricWindows(window.toProto());
-        }
-        if (viewer == null) {
-            request.clearViewerEdges().clearIncludeDetails();
-        } else {
-            request.setViewer(viewer.toProto());
-        }
-        return start(GraphGrpc.getGetVerticesMethod(), request.build(), r -> FeedItem.fromPage(query, r, viewer, rows));
+        return start(query.toRequest(viewer, rows),
+                (GetVerticesResponse r) -> FeedItem.fromPage(query, r, viewer, rows));
     }
 
     public CompletableFuture<Ranking> getRanking(String name, int limit) {
@@ -440,10 +432,14 @@ public class AsyncLiana {
     /** Starts a call. The retry rules require that a write has a writer field. */
     private <Q extends Message, R extends Message, T> CompletableFuture<T> start(
             MethodDescriptor<Q, R> method, Q request, Function<R, T> convert) {
+        return start(new Request(Rpc.of(method), request), convert);
+    }
+
+    private <R extends Message, T> CompletableFuture<T> start(Request request, Function<R, T> convert) {
         if (blocking) {
             scope.cluster().checkMayBlock();
         }
-        var call = new Call<>(scope, Rpc.of(method), request, convert, blocking);
+        var call = new Call<>(scope, request, convert, blocking);
         scope.cluster().submit(call);
         return call;
     }

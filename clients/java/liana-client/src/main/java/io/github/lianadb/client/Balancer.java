@@ -7,7 +7,6 @@ import io.github.lianadb.liana.v1.GetVerticesRequest;
 import io.github.lianadb.liana.v1.HasEdgeRequest;
 import io.github.lianadb.liana.v1.ListEdgesRequest;
 import io.github.lianadb.liana.v1.SlotRange;
-import io.github.lianadb.liana.v1.Vertex;
 import io.github.lianadb.liana.v1.VertexTypeHash;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -69,11 +68,11 @@ final class Balancer<N extends Balancer.Member> {
         all = new Group(nodes);
     }
 
-    /** Returns a usable node, or null. It returns except only if no other is usable. The request may be null. */
-    N pick(Message request, boolean read, Predicate<N> usable, N except, long now) {
+    /** Returns a usable node, or null. It returns except only if no other is usable. The owner may be null. */
+    N pick(Vertex listOwner, boolean read, Predicate<N> usable, N except, long now) {
         // A call leaves the replicas only if none other than except is usable. A wrong announcement thus cannot tie
         // it to a node that keeps failing.
-        Group group = replicasOf(request);
+        Group group = replicasOf(listOwner);
         if (group == null || !group.hasReplica(usable, except)) {
             group = all;
         }
@@ -133,11 +132,10 @@ final class Balancer<N extends Balancer.Member> {
         }
     }
 
-    /** Returns the nodes that should get a request, or null if it has no known slot. */
-    private Group replicasOf(Message request) {
-        Vertex owner = routesReads() ? listOwner(request) : null;
-        SlotHash hash = owner == null ? null : hashes.get(owner.getType());
-        int slot = hash == null ? SlotHash.NO_SLOT : hash.slot(owner.getId());
+    /** Returns the nodes that store the lists of a vertex, or null if it has no known slot. */
+    private Group replicasOf(Vertex owner) {
+        SlotHash hash = owner == null || !routesReads() ? null : hashes.get(owner.type());
+        int slot = hash == null ? SlotHash.NO_SLOT : hash.slot(owner.id());
         return slot == SlotHash.NO_SLOT ? null : groupsBySlot.computeIfAbsent(slot, this::groupOf);
     }
 
@@ -148,13 +146,13 @@ final class Balancer<N extends Balancer.Member> {
     }
 
     /** Returns the vertex whose lists a request reads, or null if there is no single such vertex. */
-    private static Vertex listOwner(Message request) {
+    static Vertex listOwner(Message request) {
         return switch (request) {
-            case GetVerticesRequest page -> page.getViewer();
-            case ListEdgesRequest list -> list.getVertex();
-            case HasEdgeRequest has -> has.getSrc();
-            case GetEdgeRequest get -> get.getSrc();
-            case null, default -> null;
+            case GetVerticesRequest page when page.hasViewer() -> Vertex.fromProto(page.getViewer());
+            case ListEdgesRequest list -> Vertex.fromProto(list.getVertex());
+            case HasEdgeRequest has -> Vertex.fromProto(has.getSrc());
+            case GetEdgeRequest get -> Vertex.fromProto(get.getSrc());
+            default -> null;
         };
     }
 

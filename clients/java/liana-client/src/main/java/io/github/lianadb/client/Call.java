@@ -2,118 +2,130 @@ package io.github.lianadb.client;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
+import com.google.protobuf.ByteString;
+import com.google.protobuf.InvalidProtocolBufferException;
 import com.google.protobuf.Message;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.Consistency;
 import io.github.lianadb.liana.v1.ReadLevel;
-import io.github.lianadb.liana.v1.TraverseResponse;
 import io.github.lianadb.liana.v1.WriteHint;
 import io.github.lianadb.liana.v1.WriterCall;
+import java.io.IOException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.function.Function;
 
 /**
- * One call with all of its attempts. Its state belongs to the I/O thread until it has finished. The result is then
- * converted on the waiting thread or on the callback executor, so that no user code runs on the I/O thread.
+ * One call with all of its attempts. Its state belongs to the I/O thread until it has finished. That thread only
+ * carries bytes: the calling thread encodes the request, and the waiting thread or the callback executor decodes and
+ * converts the response. No user code runs on the I/O thread, and a large response delays no other call.
  */
 final class Call<R, T> extends CompletableFuture<T> implements Task {
     final Rpc rpc;
+    final Request request;
     /** A platform thread waits for the call. Unlike virtual threads, those come from a small pool. */
     final boolean holdsThread;
     final Observation observation;
     private final Scope scope;
     private final Tokens tokens; // It is null without a session.
     private final Cluster cluster;
-    private final Message original;
     private final Function<R, T> convert;
     private final CompletableFuture<Void> handoff; // It wakes a blocking caller, and is otherwise null.
     private final long start = System.nanoTime();
     private final Progress progress;
     private final Batch batch;
 
-    Message request;
+    /** The call has its place in the {@link CallLimit}. */
+    boolean begun;
     private Attempt current; // It is the attempt in flight, or null.
     private Attempt hedge; // It repeats the current attempt on another node, or is null.
     private Future<?> hedgeTimer;
     private Node failedNode;
-    private Future<?> deadlineTimer;
+    private Future<?> deadlineTimer; // It is null until the call is monitored.
     private Future<?> retryTimer;
     private int retries;
     private int abandonedAttempts;
     private boolean shardDown; // A node has answered with SHARD_DOWN.
     private Tokens.Token sentToken; // It is null if the session does not apply to this call.
-    private WriterCall writer;
-    private boolean pooledWriter;
+    private WriterCall writer; // It is null if the call needs none.
+    private boolean started;
     private boolean finished;
-    private Message response;
+    private ByteString response;
     private LianaException error;
 
-    Call(Scope scope, Rpc rpc, Message request, Function<R, T> convert, boolean blocking) {
+    Call(Scope scope, Request request, Function<R, T> convert, boolean blocking) {
         this.scope = scope.withCurrentSession();
         this.cluster = scope.cluster();
         this.tokens = this.scope.tokens();
-        this.rpc = rpc;
-        this.original = request;
+        this.rpc = request.rpc;
+        this.request = request;
         this.convert = convert;
         holdsThread = blocking && !Thread.currentThread().isVirtual();
         handoff = blocking ? new CompletableFuture<>() : null;
         progress = rpc.write() ? new Progress() : null;
-        batch = Batch.of(request);
-        if (tokens != null && (rpc.token() != null || rpc.consistency() != null)) {
+        batch = request.batch;
+
+        if (tokens != null && (rpc.tokenField() != Rpc.NO_FIELD || rpc.consistencyField() != Rpc.NO_FIELD)) {
             sentToken = tokens.current();
         }
-        this.request = withToken(sentToken == null ? "" : sentToken.text());
+        setToken(sentToken == null ? "" : sentToken.text());
         observation = Observation.start(cluster.observer, rpc.method().getFullMethodName());
     }
 
-    /** Returns the original request with the consistency options, and with a token in addition to its own. */
-    private Message withToken(String token) {
-        if (rpc.token() != null && (sentToken != null || !token.isEmpty())) {
+    /** Sets the token and the consistency options of the next attempts. */
+    private void setToken(String token) {
+        if (rpc.tokenField() != Rpc.NO_FIELD && (sentToken != null || !token.isEmpty())) {
             // An empty session sends "." in a write, which asks the server for a token.
-            String joined = join(ownToken(), token);
-            return original.toBuilder().setField(rpc.token(), joined.isEmpty() ? "." : joined).build();
+            request.token = token.isEmpty() ? "." : token;
+        } else if (rpc.consistencyField() != Rpc.NO_FIELD) {
+            request.consistency = consistencyWith(token);
         }
+    }
 
-        boolean hasOptions = scope.linearizable() || scope.maxStalenessMillis() != 0 || !token.isEmpty();
-        if (rpc.consistency() != null && hasOptions) {
-            var c = ((Consistency) original.getField(rpc.consistency())).toBuilder().setToken(join(ownToken(), token));
-            if (scope.linearizable()) {
-                c.setLevel(ReadLevel.LINEARIZABLE).clearMaxStalenessMs();
-            } else if (c.getLevel() != ReadLevel.LINEARIZABLE && c.getMaxStalenessMs() == 0) {
-                c.setMaxStalenessMs(scope.maxStalenessMillis());
-            }
-            return original.toBuilder().setField(rpc.consistency(), c.build()).build();
+    /** Returns the options of a read, or null if it has none. */
+    private Consistency consistencyWith(String token) {
+        if (scope.linearizable()) {
+            return Consistency.newBuilder().setToken(token).setLevel(ReadLevel.LINEARIZABLE).build();
         }
-        return original;
+        if (token.isEmpty() && scope.maxStalenessMillis() == 0) {
+            return null;
+        }
+        return Consistency.newBuilder().setToken(token).setMaxStalenessMs(scope.maxStalenessMillis()).build();
     }
 
-    private String ownToken() {
-        return rpc.token() != null ? (String) original.getField(rpc.token())
-                : ((Consistency) original.getField(rpc.consistency())).getToken();
-    }
-
-    private static String join(String a, String b) {
-        return a.isEmpty() ? b : b.isEmpty() ? a : a + "." + b;
-    }
-
-    long remainingNanos() {
-        return start + scope.timeoutNanos() - System.nanoTime();
+    long remainingNanos(long now) {
+        return start + scope.timeoutNanos() - now;
     }
 
     @Override
     public void start() {
-        deadlineTimer = cluster.loop.schedule(this::expire, remainingNanos(), NANOSECONDS);
+        started = true;
+        cluster.youngCalls.add(this, remainingNanos(System.nanoTime()));
         cluster.limit.enter(this);
+    }
+
+    /** Starts the timers and ticks of a call that turns out to be slow. It does nothing if the call has finished. */
+    void monitor() {
+        if (finished) {
+            return;
+        }
+
+        long now = System.nanoTime();
+        cluster.monitor(this);
+        deadlineTimer = cluster.loop.schedule(this::expire, remainingNanos(now), NANOSECONDS);
+        if (current != null) {
+            scheduleHedge(now);
+        }
+    }
+
+    private boolean monitored() {
+        return deadlineTimer != null;
     }
 
     /** Makes the first attempt, once the limit allows it. */
     void begin() {
-        if (rpc.writer() != null && original.hasField(rpc.writer())) {
-            writer = (WriterCall) original.getField(rpc.writer());
-        } else if (rpc.writer() != null && !rpc.hasRequestId(original)) {
+        if (request.needsWriter) {
             writer = cluster.takeWriter();
-            pooledWriter = true;
         }
         attempt();
     }
@@ -127,28 +139,39 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
 
     @Override
     public void attempt() {
-        if (remainingNanos() <= 0) {
+        long now = System.nanoTime();
+        if (remainingNanos(now) <= 0) {
             expire();
             return;
         }
 
-        Node leader = rpc.hint() == null ? null : cluster.routes.leader(original);
-        Node node = cluster.pick(this, original, !rpc.write(), leader, failedNode);
+        Node leader = rpc.hintField() == Rpc.NO_FIELD ? null : cluster.routes.leader(request.source);
+        Node node = cluster.pick(this, request.listOwner, !rpc.write(), leader, failedNode, now);
         if (node == null) {
             return;
         }
 
         if (writer != null) {
-            long age = Integer.toUnsignedLong(writer.getAgeMillis()) + (System.nanoTime() - start) / 1_000_000;
-            var aged = writer.toBuilder().setAgeMillis((int) Math.min(age, 0xffffffffL)).build();
-            request = request.toBuilder().setField(rpc.writer(), aged).build();
+            int ageMillis = (int) NANOSECONDS.toMillis(now - start);
+            request.writer = ageMillis == 0 ? writer : writer.toBuilder().setAgeMillis(ageMillis).build();
         }
 
-        current = new Attempt(this, node);
-        if (rpc.hedged() && cluster.hasSeveralNodes()) {
-            hedgeTimer = cluster.loop.schedule(this::sendHedge, cluster.hedging.delayNanos(rpc), NANOSECONDS);
+        current = new Attempt(this, node, now);
+        if (monitored()) {
+            scheduleHedge(now);
         }
         send(current);
+    }
+
+    private boolean mayHedge() {
+        return rpc.hedged() && cluster.hasSeveralNodes();
+    }
+
+    private void scheduleHedge(long now) {
+        if (mayHedge()) {
+            long due = current.start + cluster.hedging.delayNanos(rpc);
+            hedgeTimer = cluster.loop.schedule(this::sendHedge, due - now, NANOSECONDS);
+        }
     }
 
     @Override
@@ -176,9 +199,9 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private void sendHedge() {
-        Node other = cluster.pickForHedge(original, current.node);
+        Node other = cluster.pickForHedge(request.listOwner, current.node);
         if (other != null) {
-            hedge = new Attempt(this, other);
+            hedge = new Attempt(this, other, System.nanoTime());
             send(hedge);
         }
     }
@@ -204,29 +227,38 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
     }
 
-    void onResponse(Attempt attempt, Message received) {
-        if (batch != null && !batch.record(received)) {
-            onFailure(attempt, LianaException.of(Code.INTERNAL, "the response has the wrong number of results"));
+    /** Reads the hint and the token of a response. Only the results of a batch can require another attempt. */
+    void onResponse(Attempt attempt, ByteString received) {
+        WriteHint hint;
+        String token;
+        try {
+            hint = rpc.hintOf(received);
+            token = sentToken != null || batch != null ? rpc.tokenOf(received) : "";
+            if (batch != null && !batch.record(rpc.responseParser().parseFrom(received))) {
+                onFailure(attempt, LianaException.of(Code.INTERNAL, "the response has the wrong number of results"));
+                return;
+            }
+        } catch (IOException e) {
+            onFailure(attempt, LianaException.undecodable(e.getMessage()));
             return;
         }
 
         if (attempt == hedge) {
             cluster.avoid(current.node);
         }
-        if (rpc.hedged()) {
+        if (mayHedge()) {
             cluster.hedging.observe(rpc, System.nanoTime() - current.start);
         }
         endAttempt();
 
-        if (rpc.hint() != null && received.hasField(rpc.hint())) {
-            cluster.routes.learn(original, attempt.node, (WriteHint) received.getField(rpc.hint()));
+        if (hint != null) {
+            cluster.routes.learn(request.source, attempt.node, hint);
         } else {
             forgetRoute(attempt.node);
         }
 
         if (sentToken != null) {
-            recordToken(received instanceof TraverseResponse r ? r.getEnd().getToken()
-                    : (String) received.getField(rpc.responseToken()));
+            recordToken(token);
         }
 
         LianaException cause = batch == null ? null : batch.retryCause();
@@ -237,8 +269,8 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             return;
         }
 
-        if (received.getField(rpc.responseToken()) instanceof String token && !token.isEmpty()) {
-            request = withToken(token); // The next token then also covers this attempt.
+        if (!token.isEmpty()) {
+            setToken(token); // The next token then also covers this attempt.
         }
         retry(cause);
     }
@@ -266,9 +298,9 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (rejectsSession(e)) {
             tokens.discard(sentToken.version());
             sentToken = new Tokens.Token(0, "");
-            request = withToken("");
+            setToken("");
             // If an earlier attempt may have been applied, only the same sequence number prevents a duplicate.
-            if (pooledWriter && progress.stage == Progress.Stage.NOT_APPLIED && !hasBatchResponse()) {
+            if (writer != null && progress.stage == Progress.Stage.NOT_APPLIED && !hasBatchResponse()) {
                 writer = writer.toBuilder().setSequence(writer.getSequence() + 1).build();
             }
             attempt();
@@ -281,8 +313,8 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
 
     /** Lets the next write to this shard go to any node. */
     private void forgetRoute(Node node) {
-        if (rpc.hint() != null) {
-            cluster.routes.forget(original, node);
+        if (rpc.hintField() != Rpc.NO_FIELD) {
+            cluster.routes.forget(request.source, node);
         }
     }
 
@@ -305,7 +337,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private boolean rejectsSession(LianaException e) {
-        if (sentToken == null || sentToken.text().isEmpty() || !ownToken().isEmpty()) {
+        if (sentToken == null || sentToken.text().isEmpty()) {
             return false;
         }
         String field = e instanceof LianaException.Invalid ? e.metadata().get("field") : null;
@@ -328,7 +360,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
 
         long delay = Task.backoffNanos(retries++, cause);
-        if (delay >= remainingNanos()) {
+        if (delay >= remainingNanos(System.nanoTime())) {
             finish();
         } else {
             retryTimer = cluster.loop.schedule(this::attempt, delay, NANOSECONDS);
@@ -350,13 +382,19 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
 
     private void finish() {
         finished = true;
-        if (deadlineTimer != null) {
+        if (monitored()) {
             deadlineTimer.cancel(false);
-            cluster.remove(this, pooledWriter ? writer : null);
-            cluster.limit.leave(this);
+            cluster.stopMonitoring(this);
         }
         if (retryTimer != null) {
             retryTimer.cancel(false);
+        }
+        if (writer != null) {
+            cluster.releaseWriter(writer);
+        }
+        if (started) {
+            cluster.stopWaiting(this);
+            cluster.limit.leave(this);
         }
 
         if (handoff != null) {
@@ -390,13 +428,29 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (sentToken != null && rpc.write()) {
             tokens.publish();
         }
-        Message message = batch == null ? response : batch.response();
+        Message message = batch == null ? decodeResponse() : batch.response();
         if (message == null) {
             LianaException e = progress == null ? error : progress.error();
             e.fillInStackTrace(); // The stack of the I/O thread would not show who made the call.
             throw e;
         }
         return convert.apply((R) message);
+    }
+
+    /** Returns the response, or records the failure and returns null. */
+    private Message decodeResponse() {
+        if (response == null) {
+            return null;
+        }
+
+        try {
+            return rpc.responseParser().parseFrom(response);
+        } catch (InvalidProtocolBufferException e) {
+            record(LianaException.undecodable(e.getMessage()), true);
+            return null;
+        } finally {
+            response = null; // It shares the memory of a whole frame, and the application may keep the future.
+        }
     }
 
     /** Waits for the result of a blocking call. */

@@ -1,7 +1,6 @@
 package io.github.lianadb.client;
 
 import io.github.lianadb.client.LianaException.Code;
-import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
@@ -23,8 +22,8 @@ final class CallLimit {
 
     private final int maxCalls;
     private final int maxThreads;
-    private final Set<Call<?, ?>> begun = new HashSet<>();
     private final Set<Call<?, ?>> queue = new LinkedHashSet<>();
+    private int begun; // the calls that have begun and not yet ended
     private int threads; // the calls that have begun and hold a thread
     private int unansweredTicks;
 
@@ -35,7 +34,7 @@ final class CallLimit {
     }
 
     void tick() {
-        unansweredTicks = begun.isEmpty() ? 0 : unansweredTicks + 1;
+        unansweredTicks = begun == 0 ? 0 : unansweredTicks + 1;
         if (stalled()) {
             List.copyOf(queue).forEach(call -> call.abort(tooManyCalls(maxThreads)));
         }
@@ -52,7 +51,7 @@ final class CallLimit {
 
     /** Begins, queues or aborts a new call. In each case, the call must leave when it ends. */
     void enter(Call<?, ?> call) {
-        if (stalled() && begun.size() >= maxCalls) {
+        if (stalled() && begun >= maxCalls) {
             call.abort(tooManyCalls(maxCalls));
         } else if (!call.holdsThread || threads < maxThreads) {
             begin(call);
@@ -64,8 +63,13 @@ final class CallLimit {
     }
 
     void leave(Call<?, ?> call) {
-        queue.remove(call);
-        if (!begun.remove(call) || !call.holdsThread) {
+        if (!call.begun) {
+            queue.remove(call);
+            return;
+        }
+
+        begun--;
+        if (!call.holdsThread) {
             return;
         }
 
@@ -78,7 +82,8 @@ final class CallLimit {
     }
 
     private void begin(Call<?, ?> call) {
-        begun.add(call);
+        call.begun = true;
+        begun++;
         if (call.holdsThread) {
             threads++;
         }

@@ -3,7 +3,6 @@ package io.github.lianadb.client;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
-import com.google.protobuf.Message;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.client.NodeHealth.State;
 import io.github.lianadb.liana.v1.Announcement;
@@ -45,7 +44,8 @@ import java.util.stream.Collectors;
  * Balances calls over the nodes, and finds nodes that have failed.
  *
  * <p>One I/O thread runs the sockets, timers and retries, and owns the state of all nodes and calls. A call therefore
- * changes threads once in each direction and takes no locks. User code never runs on that thread.
+ * changes threads once in each direction and takes no locks. User code never runs on that thread. A call gets timers
+ * and ticks only if it is slow; see {@link YoungCalls}.
  *
  * <p>A paused node leaves its socket open, and a timeout cannot distinguish it from a slow call. The cluster therefore
  * sends health checks while a node is silent, and replaces the connection if the node stays silent while another one
@@ -69,6 +69,7 @@ final class Cluster {
 
     final EventLoop loop;
     final CallLimit limit;
+    final YoungCalls youngCalls;
     final HedgePolicy hedging = new HedgePolicy();
     final RouteTable routes = new RouteTable();
     final boolean multiplexing;
@@ -83,7 +84,7 @@ final class Cluster {
     private final List<Node> nodes = new ArrayList<>();
     private final Balancer<Node> balancer = new Balancer<>(nodes);
     private final List<ManagedChannel> channels = new ArrayList<>(); // those that may not have terminated yet
-    private final Set<Task> tasks = new HashSet<>();
+    private final Set<Task> tasks = new HashSet<>(); // watches and slow calls
     private final Set<Task> waiting = new LinkedHashSet<>();
     /** It is a stack, so that as few writers as possible are in use and the servers can forget the others. */
     private final ArrayDeque<WriterCall> idleWriters = new ArrayDeque<>();
@@ -116,6 +117,7 @@ final class Cluster {
         var threads = new DefaultThreadFactory("liana-io", true);
         loop = new MultiThreadIoEventLoopGroup(1, threads, NioIoHandler.newFactory()).next();
         limit = new CallLimit(config.maxWaitingCalls);
+        youngCalls = new YoungCalls(loop);
         loop.execute(() -> endpoints.forEach(this::resolve));
         loop.scheduleWithFixedDelay(this::tick, TICK_MILLIS, TICK_MILLIS, MILLISECONDS);
     }
@@ -149,7 +151,6 @@ final class Cluster {
                 task.abort(closedError());
             } else {
                 lastBusyTick = ticks;
-                tasks.add(task);
                 task.start();
             }
         });
@@ -212,6 +213,7 @@ final class Cluster {
         execute(() -> {
             if (!closed) {
                 closed = true;
+                youngCalls.releaseAll();
                 List.copyOf(tasks).forEach(task -> task.abort(closedError()));
                 nodes.forEach(Node::close);
                 resolver.shutdownNow();
@@ -263,16 +265,15 @@ final class Cluster {
     }
 
     /** Returns the node for an attempt. If none is reachable, it returns null and retries the task when one is. */
-    Node pick(Task task, Message request, boolean read, Node leader, Node failed) {
+    Node pick(Task task, Vertex listOwner, boolean read, Node leader, Node failed, long now) {
         if (leader != null && leader.is(State.SERVING)) {
             balancer.countWrite(leader);
             return leader;
         }
-        long now = System.nanoTime();
-        Node node = balancer.pick(request, read, n -> n.is(State.SERVING), failed, now);
+        Node node = balancer.pick(listOwner, read, n -> n.is(State.SERVING), failed, now);
         if (node == null) {
             // A node that is not serving may still serve some shards, or can at least return a more specific error.
-            node = balancer.pick(request, read, n -> n.is(State.NOT_SERVING), failed, now);
+            node = balancer.pick(listOwner, read, n -> n.is(State.NOT_SERVING), failed, now);
         }
         if (node == null) {
             waiting.add(task);
@@ -285,12 +286,12 @@ final class Cluster {
     }
 
     /** Returns another node for a slow read, or null if there is none or the budget is used up. */
-    Node pickForHedge(Message request, Node slow) {
+    Node pickForHedge(Vertex listOwner, Node slow) {
         Predicate<Node> usable = n -> n != slow && n.is(State.SERVING);
         if (nodes.stream().noneMatch(usable) || !hedging.spend()) {
             return null;
         }
-        return balancer.pick(request, true, usable, null, System.nanoTime());
+        return balancer.pick(listOwner, true, usable, null, System.nanoTime());
     }
 
     void avoid(Node slow) {
@@ -318,13 +319,25 @@ final class Cluster {
         return LianaException.of(Code.DEADLINE_EXCEEDED, last == null ? text : text + "; last error: " + last.text());
     }
 
-    /** Forgets a task that has ended, and makes its writer available if it had one. */
-    void remove(Task task, WriterCall writer) {
+    /** Lets a task receive the ticks, and an abort when the client closes. */
+    void monitor(Task task) {
+        tasks.add(task);
+    }
+
+    void stopMonitoring(Task task) {
         tasks.remove(task);
-        waiting.remove(task);
-        if (writer != null) {
-            idleWriters.push(writer);
+    }
+
+    /** Forgets that a task is waiting for a node. */
+    void stopWaiting(Task task) {
+        if (!waiting.isEmpty()) { // The first hash code of an object is expensive.
+            waiting.remove(task);
         }
+    }
+
+    /** Makes the writer of a call that has ended available to other calls. */
+    void releaseWriter(WriterCall writer) {
+        idleWriters.push(writer);
     }
 
     /** Returns the next call of an idle or new writer. */

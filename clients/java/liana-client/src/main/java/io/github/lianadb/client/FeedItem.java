@@ -1,46 +1,49 @@
 package io.github.lianadb.client;
 
+import static io.github.lianadb.client.FeedQuery.column;
+
+import io.github.lianadb.client.LianaException.Code;
+import io.github.lianadb.liana.v1.EdgeDetails;
 import io.github.lianadb.liana.v1.GetVerticesResponse;
-import io.github.lianadb.liana.v1.ViewerEdgeColumn;
-import java.util.ArrayList;
+import io.github.lianadb.liana.v1.NeighborsColumn;
 import java.util.List;
 import java.util.Optional;
 
 /** The data of one vertex of a feed page. Asking for a value that the query lacks throws IllegalArgumentException. */
 public final class FeedItem {
     private final FeedQuery query;
-    private final GetVerticesResponse page;
-    private final List<int[]> detailIndexes; // of each of the page's viewer edge columns
+    private final DensePage page;
+    private final GetVerticesResponse response; // It has the neighbors, and the ranges of the windows.
     private final Vertex viewer;
     private final Vertex vertex;
     private final int row;
 
-    private FeedItem(FeedQuery query, GetVerticesResponse page, List<int[]> detailIndexes, Vertex viewer, Vertex vertex,
+    private FeedItem(FeedQuery query, DensePage page, GetVerticesResponse response, Vertex viewer, Vertex vertex,
             int row) {
         this.query = query;
         this.page = page;
-        this.detailIndexes = detailIndexes;
+        this.response = response;
         this.viewer = viewer;
         this.vertex = vertex;
         this.row = row;
     }
 
-    /** Returns one item per vertex. The items are views of the page's columns. */
-    static List<FeedItem> fromPage(FeedQuery query, GetVerticesResponse page, Vertex viewer, List<Vertex> vertices) {
-        var indexes = new ArrayList<int[]>();
-        if (query.request.getIncludeDetails()) {
-            page.getViewerEdgesList().forEach(column -> indexes.add(detailIndexes(column)));
+    /** Checks a response, and returns one item per vertex. The items are views of the page's columns. */
+    static List<FeedItem> fromPage(FeedQuery query, GetVerticesResponse response, Vertex viewer,
+            List<Vertex> vertices) {
+        if (response.getDense().isEmpty()) {
+            throw LianaException.of(Code.UNIMPLEMENTED,
+                    "the server is too old for the feed pages of this client; upgrade the servers before the clients");
         }
-        return Protos.list(vertices.size(), row -> new FeedItem(query, page, indexes, viewer, vertices.get(row), row));
-    }
 
-    /** Returns the position of each row's details. The column has details only for the edges that exist. */
-    private static int[] detailIndexes(ViewerEdgeColumn column) {
-        int[] indexes = new int[column.getExistsCount()];
-        for (int row = 1; row < indexes.length; row++) {
-            indexes[row] = indexes[row - 1] + (column.getExists(row - 1) ? 1 : 0);
+        var page = new DensePage(response.getDense(), query.shape(vertices.size(), viewer != null));
+        DensePage.check(response.getMetricWindowsCount() == query.metricWindows.size());
+        DensePage.check(response.getNewestNeighborsCount() == query.newestNeighbors.size());
+        for (NeighborsColumn neighbors : response.getNewestNeighborsList()) {
+            DensePage.check(neighbors.getValuesCount() == vertices.size());
         }
-        return indexes;
+
+        return Protos.list(vertices.size(), row -> new FeedItem(query, page, response, viewer, vertices.get(row), row));
     }
 
     /** Builds an item for a unit test. It has the values that the query selects, which are zero or empty at first. */
@@ -53,87 +56,78 @@ public final class FeedItem {
     }
 
     public long count(ListKind list) {
-        return page.getCounts(column("count", query.counts, list)).getValues(row);
+        return page.value(query.countColumn(list), row);
     }
 
     public long metric(String name) {
-        return page.getMetrics(column("metric", query.request.getMetricsList(), name)).getValues(row);
+        return page.value(query.metricColumn(name), row);
     }
 
     public WindowSum metricWindow(MetricWindow window) {
-        var sums = page.getMetricWindows(column("metricWindow", query.metricWindows, window));
-        return new WindowSum(sums.getValues(row), PeriodRange.fromProto(sums.getRange()), List.of());
+        int index = column("metricWindow", query.metricWindows, window);
+        PeriodRange range = PeriodRange.fromProto(response.getMetricWindows(index).getRange());
+        return new WindowSum(page.value(query.windowColumn(index), row), range, List.of());
     }
 
     /** Reports whether the viewer has an edge of this type to the vertex. It is false if there is no viewer. */
     public boolean viewerHas(String edgeType) {
-        int column = column("viewerEdge", query.request.getViewerEdgesList(), edgeType);
-        return viewer != null && page.getViewerEdges(column).getExists(row);
+        int column = column("viewerEdge", query.viewerEdges, edgeType);
+        return viewer != null && page.hasEdge(column, row);
     }
 
     /** Returns the viewer's edge with its details. The query must have {@link FeedQuery.Builder#includeDetails}. */
     public Optional<Edge> viewerEdge(String edgeType) {
-        if (!query.request.getIncludeDetails()) {
+        if (!query.includeDetails) {
             throw new IllegalArgumentException("the FeedQuery has no edge details; add includeDetails() to it");
         } else if (!viewerHas(edgeType)) {
             return Optional.empty();
         }
 
-        int column = query.request.getViewerEdgesList().indexOf(edgeType);
-        var details = page.getViewerEdges(column).getDetails(detailIndexes.get(column)[row]);
+        EdgeDetails details = page.details(query.viewerEdges.indexOf(edgeType), row);
         return Optional.of(new Edge(viewer, edgeType, vertex, Protos.instant(details.getTime()),
                 details.getLabelsList(), details.getPropertiesMap(), Protos.instant(details.getExpireAt())));
     }
 
     public LabelCounts topLabels(ListKind list) {
-        return LabelCounts.fromColumn(page.getTopLabels(column("topLabels", query.topLabels, list)), row);
+        return page.topLabels(column("topLabels", query.topLabels, list), row);
     }
 
     public List<Vertex> newestNeighbors(ListKind list) {
-        var neighbors = page.getNewestNeighbors(column("newestNeighbors", query.newestNeighbors, list)).getValues(row);
-        return Protos.map(neighbors.getVerticesList(), Vertex::fromProto);
-    }
-
-    private static int column(String method, List<?> columns, Object key) {
-        int column = columns.indexOf(key);
-        if (column < 0) {
-            throw new IllegalArgumentException("the FeedQuery lacks " + method + "(" + key + "); it has " + columns);
-        }
-        return column;
+        NeighborsColumn neighbors = response.getNewestNeighbors(column("newestNeighbors", query.newestNeighbors, list));
+        return Protos.map(neighbors.getValues(row).getVerticesList(), Vertex::fromProto);
     }
 
     /** Each method sets what the item's method of the same name returns. The query must select that value. */
     public static final class Builder {
         private final FeedQuery query;
         private final Vertex vertex;
-        private final GetVerticesResponse.Builder page = GetVerticesResponse.newBuilder(); // It has one row.
+        private final DenseRow row;
+        private final GetVerticesResponse.Builder response = GetVerticesResponse.newBuilder();
         private Vertex viewer;
 
         private Builder(FeedQuery query, Vertex vertex) {
             this.query = query;
             this.vertex = vertex;
 
-            query.counts.forEach(list -> page.addCountsBuilder().addValues(0));
-            query.request.getMetricsList().forEach(name -> page.addMetricsBuilder().addValues(0));
-            query.metricWindows.forEach(window -> page.addMetricWindowsBuilder().addValues(0));
-            query.request.getViewerEdgesList().forEach(type -> page.addViewerEdgesBuilder().addExists(false));
-            query.topLabels.forEach(list -> page.addTopLabelsBuilder().addOffsets(0).addOffsets(0).addOther(0));
-            query.newestNeighbors.forEach(list -> page.addNewestNeighborsBuilder().addValuesBuilder());
+            row = new DenseRow(query.shape(1, true));
+            query.metricWindows.forEach(window -> response.addMetricWindowsBuilder());
+            query.newestNeighbors.forEach(list -> response.addNewestNeighborsBuilder().addValuesBuilder());
         }
 
         public Builder count(ListKind list, long count) {
-            page.getCountsBuilder(column("count", query.counts, list)).setValues(0, count);
+            row.values[query.countColumn(list)] = count;
             return this;
         }
 
         public Builder metric(String name, long value) {
-            page.getMetricsBuilder(column("metric", query.request.getMetricsList(), name)).setValues(0, value);
+            row.values[query.metricColumn(name)] = value;
             return this;
         }
 
         public Builder metricWindow(MetricWindow window, long value, PeriodRange range) {
-            page.getMetricWindowsBuilder(column("metricWindow", query.metricWindows, window))
-                    .setValues(0, value).setRange(range.toProto());
+            int index = column("metricWindow", query.metricWindows, window);
+            row.values[query.windowColumn(index)] = value;
+            response.getMetricWindowsBuilder(index).setRange(range.toProto());
             return this;
         }
 
@@ -146,33 +140,30 @@ public final class FeedItem {
                 throw new IllegalArgumentException("edge.src: must be the viewer " + viewer + ", but is " + edge.src());
             }
 
-            int column = column("viewerEdge", query.request.getViewerEdgesList(), edge.type());
-            page.getViewerEdgesBuilder(column).clear().addExists(true).addDetailsBuilder()
+            row.edges[column("viewerEdge", query.viewerEdges, edge.type())] = EdgeDetails.newBuilder()
                     .setTime(Protos.micros("time", edge.time()))
                     .addAllLabels(edge.labels())
                     .putAllProperties(edge.properties())
-                    .setExpireAt(Protos.micros("expire_at", edge.expireAt()));
+                    .setExpireAt(Protos.micros("expire_at", edge.expireAt()))
+                    .build();
             viewer = edge.src();
             return this;
         }
 
         public Builder topLabels(ListKind list, LabelCounts counts) {
-            var labels = page.getTopLabelsBuilder(column("topLabels", query.topLabels, list)).clear();
-            labels.addOffsets(0).addOffsets(counts.top().size()).addOther(counts.other());
-            counts.top().forEach((label, count) ->
-                    labels.addLabelIndexes(labels.getLabelsCount()).addLabels(label).addCounts(count));
+            row.labels[column("topLabels", query.topLabels, list)] = counts;
             return this;
         }
 
         public Builder newestNeighbors(ListKind list, List<Vertex> neighbors) {
             int column = column("newestNeighbors", query.newestNeighbors, list);
-            page.getNewestNeighborsBuilder(column).getValuesBuilder(0).clear()
+            response.getNewestNeighborsBuilder(column).getValuesBuilder(0).clear()
                     .addAllVertices(Protos.map(neighbors, Vertex::toProto));
             return this;
         }
 
         public FeedItem build() {
-            return fromPage(query, page.build(), viewer, List.of(vertex)).getFirst();
+            return new FeedItem(query, row.toPage(), response.build(), viewer, vertex, 0);
         }
     }
 }

@@ -1,6 +1,8 @@
 package io.github.lianadb.client;
 
+import com.google.protobuf.ByteString;
 import io.github.lianadb.liana.v1.GetVerticesRequest;
+import io.github.lianadb.liana.v1.GraphGrpc;
 import io.github.lianadb.liana.v1.ListTop;
 import java.util.ArrayList;
 import java.util.List;
@@ -13,18 +15,73 @@ import java.util.List;
  * }</pre>
  */
 public final class FeedQuery {
-    final GetVerticesRequest request;
     final List<ListKind> counts;
-    final List<MetricWindow> metricWindows; // They are not in the request, because they can depend on the time.
+    final List<String> metrics;
+    final List<MetricWindow> metricWindows;
+    final List<String> viewerEdges;
+    final boolean includeDetails;
     final List<ListKind> topLabels;
     final List<ListKind> newestNeighbors;
 
+    // These are the encoded fields that all requests share. They lack the windows, which can depend on the time.
+    private final ByteString withViewer;
+    private final ByteString withoutViewer;
+
     private FeedQuery(Builder builder) {
-        request = builder.request.build();
+        GetVerticesRequest request = builder.request.setDense(true).build();
         counts = List.copyOf(builder.counts);
+        metrics = List.copyOf(request.getMetricsList());
         metricWindows = List.copyOf(builder.metricWindows);
+        viewerEdges = List.copyOf(request.getViewerEdgesList());
+        includeDetails = request.getIncludeDetails();
         topLabels = List.copyOf(builder.topLabels);
         newestNeighbors = List.copyOf(builder.newestNeighbors);
+
+        withViewer = request.toByteString();
+        withoutViewer = request.toBuilder().clearViewerEdges().clearIncludeDetails().build().toByteString();
+    }
+
+    /** The viewer may be null. */
+    Request toRequest(Vertex viewer, List<Vertex> vertices) {
+        var request = GetVerticesRequest.newBuilder().setVertices(Protos.batch(vertices));
+        for (MetricWindow window : metricWindows) {
+            request.addMetricWindows(window.toProto());
+        }
+        if (viewer != null) {
+            request.setViewer(viewer.toProto());
+        }
+
+        Rpc rpc = Rpc.of(GraphGrpc.getGetVerticesMethod());
+        return new Request(rpc, request.build(), viewer == null ? withoutViewer : withViewer);
+    }
+
+    /** Returns the shape of the response to a request. */
+    DensePage.Shape shape(int rows, boolean hasViewer) {
+        return new DensePage.Shape(rows, counts.size() + metrics.size() + metricWindows.size(),
+                hasViewer ? viewerEdges.size() : 0, topLabels.size(), includeDetails);
+    }
+
+    // The following three methods return the column of a value; see DensePage.value.
+
+    int countColumn(ListKind list) {
+        return column("count", counts, list);
+    }
+
+    int metricColumn(String name) {
+        return counts.size() + column("metric", metrics, name);
+    }
+
+    int windowColumn(int window) {
+        return counts.size() + metrics.size() + window;
+    }
+
+    /** Returns the position of a key in one of the query's lists. */
+    static int column(String method, List<?> columns, Object key) {
+        int column = columns.indexOf(key);
+        if (column < 0) {
+            throw new IllegalArgumentException("the FeedQuery lacks " + method + "(" + key + "); it has " + columns);
+        }
+        return column;
     }
 
     public static Builder builder() {

@@ -7,7 +7,7 @@ import java.util.Map;
 final class HedgePolicy {
     /** A read is slow after this multiple of its method's average latency, but not before MIN_DELAY_NANOS. */
     private static final int FACTOR = 3;
-    private static final long MIN_DELAY_NANOS = 20_000_000;
+    static final long MIN_DELAY_NANOS = 20_000_000;
     private static final long INITIAL_LATENCY_NANOS = 30_000_000;
     private static final int LATENCY_SAMPLES = 32;
     /** It takes this many successful reads to earn a hedge, so hedges cannot feed an overload. */

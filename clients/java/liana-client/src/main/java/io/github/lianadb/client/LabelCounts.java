@@ -1,6 +1,5 @@
 package io.github.lianadb.client;
 
-import io.github.lianadb.liana.v1.LabelsColumn;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
@@ -16,13 +15,5 @@ public record LabelCounts(Map<String, Long> top, long other) {
         var top = new LinkedHashMap<String, Long>();
         counts.getTopList().forEach(c -> top.put(c.getLabel(), c.getCount()));
         return new LabelCounts(Collections.unmodifiableMap(top), counts.getOther());
-    }
-
-    static LabelCounts fromColumn(LabelsColumn column, int row) {
-        var top = new LinkedHashMap<String, Long>();
-        for (int i = column.getOffsets(row); i < column.getOffsets(row + 1); i++) {
-            top.put(column.getLabels(column.getLabelIndexes(i)), column.getCounts(i));
-        }
-        return new LabelCounts(Collections.unmodifiableMap(top), column.getOther(row));
     }
 }

@@ -250,6 +250,10 @@ public class LianaException extends RuntimeException {
         return of(code, "", text, Map.of());
     }
 
+    static LianaException undecodable(String cause) {
+        return of(Code.INTERNAL, "cannot decode the response: " + cause);
+    }
+
     static LianaException invalid(String field, String text) {
         return of(Code.INVALID_ARGUMENT, "INVALID_FIELD", field + ": " + text, Map.of("field", field));
     }

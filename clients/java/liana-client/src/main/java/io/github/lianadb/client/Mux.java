@@ -1,6 +1,6 @@
 package io.github.lianadb.client;
 
-import com.google.protobuf.CodedOutputStream;
+import com.google.protobuf.ByteString;
 import com.google.protobuf.UnsafeByteOperations;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.CallFrame;
@@ -66,7 +66,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     /** Queues a call, or returns false if it needs a gRPC call of its own. */
     boolean offer(Attempt attempt) {
         Call<?, ?> call = attempt.call;
-        int size = call.request.getSerializedSize();
+        int size = call.request.size();
         if (!ready || draining || size > MAX_REQUEST_BYTES || full() || !stream.isReady()) {
             return false;
         }
@@ -79,13 +79,10 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             frame.put(traceparent.getBytes(StandardCharsets.US_ASCII));
         }
 
-        header(CALL, id, (int) Math.max(1, call.remainingNanos() / 1000), call.rpc.path().length, size);
+        int timeoutMicros = (int) Math.max(1, call.remainingNanos(attempt.start) / 1000);
+        header(CALL, id, timeoutMicros, call.rpc.path().length, size);
         frame.put(call.rpc.path());
-        try {
-            call.request.writeTo(CodedOutputStream.newInstance(frame.array(), frame.position(), size));
-        } catch (IOException e) {
-            throw new AssertionError("a message exceeded its serialized size", e);
-        }
+        call.request.writeTo(frame.array(), frame.position());
         frame.position(frame.position() + size);
 
         inFlight.put(id, attempt);
@@ -153,7 +150,8 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             node.onAnnouncement(message.getAnnouncement());
         }
 
-        var records = ByteBuffer.wrap(message.getRecords().toByteArray()).order(ByteOrder.LITTLE_ENDIAN);
+        ByteString encoded = message.getRecords();
+        ByteBuffer records = encoded.asReadOnlyByteBuffer().slice().order(ByteOrder.LITTLE_ENDIAN);
         // If this method throws because a record is malformed, gRPC cancels the stream and calls onClose.
         for (int at = 0; at < records.limit(); ) {
             int start = at + HEADER_BYTES + Byte.toUnsignedInt(records.get(at + 9));
@@ -161,7 +159,8 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             byte kind = records.get(at);
             switch (kind) {
                 case READY -> ready = true;
-                case RESPONSE, ERROR, DECLINED -> complete(kind, records.getInt(at + 1), records.array(), start, size);
+                case RESPONSE, ERROR, DECLINED ->
+                        complete(kind, records.getInt(at + 1), encoded.substring(start, start + size));
                 case END -> takeAll().forEach(node::sendUnary);
                 default -> throw new IllegalStateException("a multiplexed record has the unknown kind " + kind);
             }
@@ -173,7 +172,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
         }
     }
 
-    private void complete(byte kind, int id, byte[] records, int start, int size) {
+    private void complete(byte kind, int id, ByteString payload) {
         draining |= kind == DECLINED; // The server would probably decline the next call too.
         Attempt attempt = inFlight.remove(id);
         if (attempt == null) {
@@ -183,12 +182,12 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             if (kind == DECLINED) {
                 node.sendUnary(attempt);
             } else if (kind == ERROR) {
-                attempt.onFailure(LianaException.of(com.google.rpc.Status.parser().parseFrom(records, start, size)));
+                attempt.onFailure(LianaException.of(com.google.rpc.Status.parseFrom(payload)));
             } else {
-                attempt.onResponse(UnsafeByteOperations.unsafeWrap(records, start, size));
+                attempt.onResponse(payload);
             }
         } catch (IOException e) {
-            attempt.onFailure(LianaException.of(Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
+            attempt.onFailure(LianaException.undecodable(e.getMessage()));
         }
     }
 

@@ -15,16 +15,10 @@ import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
 import io.grpc.protobuf.ProtoUtils;
-import io.grpc.netty.shaded.io.netty.util.concurrent.DefaultThreadFactory;
 import java.net.InetSocketAddress;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.Executor;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.RejectedExecutionException;
-import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
-import java.util.function.Supplier;
 
 /**
  * The channel to one IP address, and what is known about its health. Its state belongs to the I/O thread.
@@ -35,13 +29,6 @@ import java.util.function.Supplier;
  * to an overload.
  */
 final class Node extends Balancer.Member {
-    /**
-     * Parses large responses. The callback executor cannot, because its threads may be waiting for those responses.
-     * The thread ends when it has been idle for a second. The queue needs no limit of its own, because each element is
-     * a response that a caller has asked for, and would take at least as much memory once it is parsed.
-     */
-    private static final Executor PARSER = new ThreadPoolExecutor(0, 1, 1, TimeUnit.SECONDS,
-            new LinkedBlockingQueue<>(), new DefaultThreadFactory("liana-parser", true));
     /** These types have the same encoding as those of grpc.health.v1, which saves a dependency. */
     private static final MethodDescriptor<Empty, Int32Value> CHECK = MethodDescriptor
             .newBuilder(ProtoUtils.marshaller(Empty.getDefaultInstance()),
@@ -178,22 +165,11 @@ final class Node extends Balancer.Member {
                 }
             }
         };
-        var options = CallOptions.DEFAULT.withDeadlineAfter(call.remainingNanos(), TimeUnit.NANOSECONDS);
-        var unary = open(call.rpc.unparsed(), options, listener, call.request, Integer.MAX_VALUE,
+        long remaining = call.remainingNanos(System.nanoTime());
+        var options = CallOptions.DEFAULT.withDeadlineAfter(remaining, TimeUnit.NANOSECONDS);
+        var unary = open(call.rpc.method(), options, listener, call.request.toByteString(), Integer.MAX_VALUE,
                 call.observation.traceparent());
         attempt.onCancel = () -> unary.cancel("the call has ended", null);
-    }
-
-    /** Runs work on the parser's thread, and then the action that it returns on the I/O thread. */
-    void runOffLoop(Supplier<Runnable> work) {
-        PARSER.execute(() -> {
-            Runnable action = work.get();
-            try {
-                cluster.loop.execute(action);
-            } catch (RejectedExecutionException e) {
-                // The client has been closed, which has ended its calls.
-            }
-        });
     }
 
     /** Starts a health check, unless one is in flight. */

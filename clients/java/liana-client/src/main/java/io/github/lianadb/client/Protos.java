@@ -90,17 +90,30 @@ final class Protos {
         return list.stream().map(convert).toList();
     }
 
-    /** Packs the IDs of the vertices if it can. */
+    /** Names a common type only once, and then packs the IDs if it can. */
     static VertexBatch.Builder batch(List<Vertex> vertices) {
         var batch = VertexBatch.newBuilder();
+        if (vertices.isEmpty()) {
+            return batch;
+        }
+
+        String type = vertices.getFirst().type();
+        for (Vertex vertex : vertices) {
+            if (!vertex.type().equals(type)) {
+                return batch.addAllTypes(map(vertices, Vertex::type)).addAllIds(map(vertices, Vertex::id));
+            }
+        }
+
+        batch.addTypes(type);
         for (Vertex vertex : vertices) {
             long id = packedId(vertex.id());
-            if (id < 0 || !vertex.type().equals(vertices.getFirst().type())) {
-                return batch.clear().addAllTypes(map(vertices, Vertex::type)).addAllIds(map(vertices, Vertex::id));
+            if (id < 0) {
+                vertices.forEach(each -> batch.addIds(each.id()));
+                return batch.clearPackedIds();
             }
             batch.addPackedIds(id);
         }
-        return vertices.isEmpty() ? batch : batch.addTypes(vertices.getFirst().type());
+        return batch;
     }
 
     static HasEdgesRequest.Builder hasEdges(List<Edge> edges) {

@@ -36,21 +36,20 @@ final class RouteTable {
     /** Names writes whose slots have the same hash function. The type is a counter's vertex type or an edge type. */
     private record Kind(boolean counter, String type) {}
 
-    /** Holds the ID that determines the slot of a write. */
-    private record Source(Kind kind, String id) {}
+    /** Holds the ID that determines the slot of a write. The methods take null for a write that has none. */
+    record Source(Kind kind, String id) {}
 
     private final List<Route> routes = new ArrayList<>(); // They are disjoint.
     private final Map<Kind, SlotHash> hashes = new HashMap<>();
 
     /** Returns the node that leads the shard of a write, or null if that is unknown. */
-    Node leader(Message request) {
-        return leader(slotsOf(request));
+    Node leader(Source source) {
+        return leader(slotsOf(source));
     }
 
     /** Records the hint with which a node responded to a write. */
-    void learn(Message request, Node node, WriteHint hint) {
+    void learn(Source source, Node node, WriteHint hint) {
         var slots = new Slots(hint.getFirstSlot(), hint.getLastSlot());
-        Source source = sourceOf(request);
         if (source != null && !slots.contains(ALL_SLOTS)) {
             hashes.put(source.kind, new SlotHash(hint.getSeed(), hint.getStringIds()));
         }
@@ -61,8 +60,8 @@ final class RouteTable {
     }
 
     /** Drops the route of a write if it leads to this node, which has failed or has sent no hint. */
-    void forget(Message request, Node node) {
-        Slots slots = slotsOf(request);
+    void forget(Source source, Node node) {
+        Slots slots = slotsOf(source);
         routes.removeIf(route -> route.node == node && route.slots.contains(slots));
     }
 
@@ -76,15 +75,14 @@ final class RouteTable {
     }
 
     /** Returns the slot of a write, or all slots if it is unknown. */
-    private Slots slotsOf(Message request) {
-        Source source = sourceOf(request);
+    private Slots slotsOf(Source source) {
         SlotHash hash = source == null ? null : hashes.get(source.kind);
         int slot = hash == null ? SlotHash.NO_SLOT : hash.slot(source.id);
         return slot == SlotHash.NO_SLOT ? ALL_SLOTS : new Slots(slot, slot);
     }
 
     /** Returns the source of a request that writes a single edge or increments a metric, and otherwise null. */
-    private static Source sourceOf(Message request) {
+    static Source sourceOf(Message request) {
         return switch (request) {
             case AddEdgeRequest add -> sourceOf(add.getEdge());
             case UpdateEdgeRequest update -> sourceOf(update.getEdge());

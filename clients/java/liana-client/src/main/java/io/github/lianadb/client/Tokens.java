@@ -23,7 +23,7 @@ final class Tokens {
 
     Tokens(String initial, Consumer<String> onWrite) {
         this.onWrite = onWrite;
-        if (initial != null && initial.length() <= 4096 && initial.chars().allMatch(Tokens::safeInCookie)) {
+        if (initial != null && initial.length() <= 4096 && safeInCookie(initial)) {
             update(0, initial);
         }
         published = current.text;
@@ -81,7 +81,13 @@ final class Tokens {
         return parts.size() == 1 ? parts.peek().text : parts.stream().map(Token::text).collect(Collectors.joining("."));
     }
 
-    private static boolean safeInCookie(int c) {
-        return c > ' ' && c <= '~' && c != '"' && c != ',' && c != ';' && c != '\\';
+    private static boolean safeInCookie(String text) {
+        for (int i = 0; i < text.length(); i++) {
+            char c = text.charAt(i);
+            if (c <= ' ' || c > '~' || c == '"' || c == ',' || c == ';' || c == '\\') {
+                return false;
+            }
+        }
+        return true;
     }
 }

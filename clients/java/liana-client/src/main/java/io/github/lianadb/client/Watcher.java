@@ -96,6 +96,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
 
     @Override
     public void start() {
+        cluster.monitor(this);
         startTimer = cluster.loop.schedule(
                 () -> abort(cluster.timeoutError(this, timeoutNanos, lastError)), timeoutNanos, NANOSECONDS);
         attempt();
@@ -103,7 +104,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
 
     @Override
     public void attempt() {
-        Node next = ended ? null : cluster.pick(this, null, false, null, node);
+        Node next = ended ? null : cluster.pick(this, null, false, null, node, System.nanoTime());
         if (next == null) {
             return;
         }
@@ -195,7 +196,8 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
         failure = cause;
         if (!ended && startTimer != null) {
             startTimer.cancel(false);
-            cluster.remove(this, null);
+            cluster.stopMonitoring(this);
+            cluster.stopWaiting(this);
             if (stream != null) {
                 stream.cancel("the watch has ended", null);
             }

@@ -49,8 +49,8 @@ class CallLimitTest {
 
     private void start(int count, boolean blocking) {
         for (int i = 0; i < count; i++) {
-            var call = new Call<>(scope, Rpc.of(CountersGrpc.getIncrByMethod()), IncrByRequest.getDefaultInstance(),
-                    Function.identity(), blocking);
+            var request = new Request(Rpc.of(CountersGrpc.getIncrByMethod()), IncrByRequest.getDefaultInstance());
+            var call = new Call<>(scope, request, Function.identity(), blocking);
             calls.add(call);
             call.start();
         }

@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import io.github.lianadb.liana.v1.GetVerticesResponse;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
@@ -54,23 +53,6 @@ class FeedItemTest {
     }
 
     @Test
-    void eachItemOfAPageHasItsOwnEdge() {
-        var page = GetVerticesResponse.newBuilder();
-        var likes = page.addViewerEdgesBuilder().addAllExists(List.of(true, false, true, true));
-        List.of("a", "b", "c").forEach(label -> likes.addDetailsBuilder().addLabels(label));
-        page.addViewerEdgesBuilder().addAllExists(List.of(false, false, true, false))
-                .addDetailsBuilder().addLabels("d");
-
-        List<FeedItem> items = FeedItem.fromPage(QUERY, page.build(), USER, List.of(NOTE, NOTE, NOTE, NOTE));
-        assertEquals(List.of("a", "", "b", "c"), Protos.map(items, item -> label(item, "like")));
-        assertEquals(List.of("", "", "d", ""), Protos.map(items, item -> label(item, "reaction")));
-    }
-
-    private static String label(FeedItem item, String edgeType) {
-        return item.viewerEdge(edgeType).map(edge -> edge.labels().get(0)).orElse("");
-    }
-
-    @Test
     void theBuilderRejectsWhatTheQueryCannotReturn() {
         var builder = FeedItem.builder(QUERY, NOTE).viewerEdge(Edge.of(USER, "like", NOTE));
         Edge toOtherNote = Edge.of(USER, "reaction", Vertex.of("note", 8));
@@ -79,5 +61,8 @@ class FeedItemTest {
         assertThrows(IllegalArgumentException.class, () -> builder.metric("shares", 1));
         assertThrows(IllegalArgumentException.class, () -> builder.viewerEdge(toOtherNote));
         assertThrows(IllegalArgumentException.class, () -> builder.viewerEdge(fromOtherUser));
+
+        builder.topLabels(LIKES, new LabelCounts(Map.of("a".repeat(256), 1L), 0));
+        assertThrows(IllegalArgumentException.class, builder::build);
     }
 }

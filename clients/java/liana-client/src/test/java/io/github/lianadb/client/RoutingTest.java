@@ -72,7 +72,8 @@ class RoutingTest {
     }
 
     private String nodesInUse(Message request, Predicate<Member> usable, Member failed) {
-        return Stream.generate(() -> nameOf(balancer.pick(request, true, usable, failed, now))).limit(640)
+        var owner = Balancer.listOwner(request);
+        return Stream.generate(() -> nameOf(balancer.pick(owner, true, usable, failed, now))).limit(640)
                 .distinct().sorted().collect(Collectors.joining());
     }
 
@@ -109,7 +110,7 @@ class RoutingTest {
         assertEquals("bc", nodesInUse(page(0), node -> true, node('a')));
         assertEquals("bc", nodesInUse(page(0), allBut("a"), null));
 
-        Member slow = balancer.pick(page(0), true, node -> true, null, now);
+        Member slow = balancer.pick(Balancer.listOwner(page(0)), true, node -> true, null, now);
         balancer.avoid(slow, now);
         assertEquals("abc".replace(nameOf(slow), ""), nodesInUse(page(0)));
 

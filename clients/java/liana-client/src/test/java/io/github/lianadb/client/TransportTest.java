@@ -181,7 +181,7 @@ class TransportTest {
         return value;
     }
 
-    /** Returns a response that is too large to be parsed on the I/O thread. */
+    /** Returns a response that takes several HTTP/2 frames. */
     private static ByteString largeResponse(long value) {
         var padding = UnknownFieldSet.Field.newBuilder().addLengthDelimited(ByteString.copyFrom(new byte[64 << 10]));
         var unknown = UnknownFieldSet.newBuilder().addField(1000, padding.build());
@@ -197,6 +197,14 @@ class TransportTest {
     void aLargeMalformedResponseFailsItsCall() {
         ByteString truncated = largeResponse(7).substring(0, 48 << 10);
         var e = assertThrows(LianaException.class, () -> valueAfterResponse(truncated));
+        assertTrue(e.getMessage().contains("cannot decode the response"), e.getMessage());
+    }
+
+    @Test
+    void aWriteWhoseResultOnlyTheCallerFindsMalformedHasAnUnknownOutcome() {
+        // The I/O thread skips the quota, whose content is a truncated number.
+        ByteString response = ByteString.fromHex("2a0108");
+        var e = assertThrows(LianaException.OutcomeUnknown.class, () -> valueAfterResponse(response));
         assertTrue(e.getMessage().contains("cannot decode the response"), e.getMessage());
     }
 
