@@ -49,8 +49,8 @@ func (s StringID) Slot() Slot { return Slot(s.Hash >> 52) }
 // s.Placeholder() if all are taken. The assigned callback returns a vertex's string ID, or "" if
 // the vertex is free. The order of candidates is part of the storage format.
 func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found bool, err error) {
-	for i := range uint64(MaxProbes) {
-		v = VertexWithHash(s.Type, s.Hash&^probeMask|(s.Hash&probeMask+i)%probeMask)
+	for i := range MaxProbes {
+		v = s.Candidate(i)
 		text, err := assigned(v)
 		if err != nil {
 			return v, text != "", err
@@ -61,6 +61,11 @@ func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found 
 	}
 
 	return s.Placeholder(), false, nil
+}
+
+// Candidate returns the vertex that Probe tries after i collisions.
+func (s StringID) Candidate(i int) Vertex {
+	return VertexWithHash(s.Type, s.Hash&^probeMask|(s.Hash&probeMask+uint64(i))%probeMask)
 }
 
 // Placeholder returns a stand-in vertex to use while s has no internal ID. That vertex is in the

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/pagecache"
 )
 
 // Batch resolves the string IDs of one request together. It is not safe for concurrent use.
@@ -30,7 +31,34 @@ func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d} }
 // cached or create is set, Add returns a placeholder ID, and Resolve finds the real one. With
 // create, Resolve also adds an unknown string to the dictionary.
 func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
-	id := b.dict.StringID(t, text)
+	return b.add(b.dict.StringID(t, text), create)
+}
+
+// AddAll is like calling Add for each of texts, but faster.
+func (b *Batch) AddAll(t graph.VertexType, texts []string, create bool) []uint64 {
+	first := len(b.internal)
+	b.internal = slices.Grow(b.internal, len(texts))
+
+	// The cached IDs are rarely in the CPU's cache, so several of them are loaded together.
+	var ids [pagecache.MaxWarmKeys]graph.StringID
+	var keys [pagecache.MaxWarmKeys]pagecache.Key
+	for chunk := range slices.Chunk(texts, len(ids)) {
+		for i, text := range chunk {
+			ids[i] = b.dict.StringID(t, text)
+			keys[i] = pagecache.StringIDKey(ids[i].Candidate(0))
+		}
+		if !create {
+			b.dict.cache.Warm(keys[:len(chunk)])
+		}
+
+		for _, id := range ids[:len(chunk)] {
+			b.add(id, create)
+		}
+	}
+	return slices.Clone(b.internal[first:])
+}
+
+func (b *Batch) add(id graph.StringID, create bool) uint64 {
 	v := graph.Vertex{}
 	cached := false
 	if !create {

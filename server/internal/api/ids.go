@@ -207,6 +207,13 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 		return packed, nil
 	}
 
+	// The loop below reports an invalid string, and serves the second pass.
+	isInvalid := func(text string) bool { return graph.ValidateStringID("", text) != nil }
+	isFirstPass := sc.stringIDs != nil && !sc.stringIDs.resolved
+	if sc.StringIDs(t) && isFirstPass && !slices.ContainsFunc(texts, isInvalid) {
+		return sc.stringIDs.AddAll(t, texts, sc.create), nil
+	}
+
 	ids := make([]uint64, len(texts))
 	for i, text := range texts {
 		var err error
