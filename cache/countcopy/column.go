@@ -12,6 +12,8 @@ import (
 const (
 	// unknown is the first word of a count that has no copy, such as the length of a list with 2^32 edges.
 	unknown = math.MaxUint32
+	// maxLabels limits the declared labels of a column.
+	maxLabels = min(graph.MaxFillLabels, edgelist.MaxRankerLabels)
 	// typicalLabelsBytes is the encoded size of a few short labels and their counts.
 	typicalLabelsBytes = 40
 )
@@ -22,8 +24,9 @@ const (
 //	LookupCounter:   high half | low half, of a cache.Field
 //	LookupTopLabels: length | edges with other labels | edges with each of the declared labels
 type column struct {
-	lookup graph.Lookup // has no IDs
-	labels []string     // the declared labels, for LookupTopLabels
+	lookup graph.Lookup          // has no IDs
+	labels []string              // the declared labels, for LookupTopLabels
+	ranker *edgelist.LabelRanker // of labels
 	offset int
 }
 
@@ -40,7 +43,7 @@ func isCopyable(s *graph.Schema, q *graph.Lookup) bool {
 
 	case graph.LookupTopLabels:
 		labels := declaredLabels(s, q)
-		return len(labels) > 0 && len(labels) <= graph.MaxFillLabels && !q.AllVariants
+		return len(labels) > 0 && len(labels) <= maxLabels && !q.AllVariants
 	}
 	return false
 }
@@ -118,13 +121,11 @@ func (c *column) decode(record []uint32, r *graph.LookupResult, buf *[]byte) (kn
 }
 
 func (c *column) decodeLabels(words []uint32, r *graph.LookupResult, buf *[]byte) {
-	counts := make([]edgelist.LabelCount, 0, graph.MaxFillLabels)
-	for i, label := range c.labels {
-		if count := words[1+i]; count > 0 {
-			counts = append(counts, edgelist.LabelCount{Label: label, Count: uint64(count)})
-		}
+	var counts [maxLabels]uint64
+	for i := range c.labels {
+		counts[i] = uint64(words[1+i])
 	}
 
-	top, _ := edgelist.RankLabels(counts, len(counts))
+	top, _ := c.ranker.Rank(make([]edgelist.LabelCount, 0, maxLabels), counts[:], len(c.labels))
 	*buf = r.SetTopLabels(*buf, top, uint64(words[0]))
 }

@@ -54,9 +54,10 @@ type plannedColumn struct {
 	count  int          // the column of the selection that has the metric, or the length of the list
 
 	// The next columns of the selection have the counts of these labels, if isSelected is true. For the top labels,
-	// they are in descending order, and are followed by AllLabels.
+	// the last is AllLabels.
 	labels     []string
 	isSelected bool
+	ranker     *edgelist.LabelRanker // only for the top labels
 }
 
 // Reset removes all columns.
@@ -78,9 +79,8 @@ func (p *CountsPlan) Add(cache *pagecache.Cache, schema *graph.Schema, q graph.L
 	column.count = p.selection.Add(pagecache.MakeKey(&q.List, edgelist.PageID{}))
 	column.labels = packedLabels(schema, &q)
 	if q.Kind == graph.LookupTopLabels {
+		column.ranker = edgelist.NewLabelRanker(column.labels)
 		column.labels = append(slices.Clip(column.labels), AllLabels)
-		slices.Sort(column.labels)
-		slices.Reverse(column.labels)
 	}
 
 	// All keys are made before the first count is cached, so that a table gets all their fields at once.
