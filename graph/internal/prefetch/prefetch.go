@@ -38,8 +38,9 @@ const (
 	minReadCredit = 8 * time.Microsecond
 	maxCredit     = 50 * time.Millisecond
 
-	maxWorkers  = 16      // goroutines per entry
-	maxRowBytes = 8 << 20 // of the rows that a job keeps
+	stackBytes  = 10 << 10 // that a task needs; the runtime rounds it up to 16 KiB
+	maxWorkers  = 16       // goroutines per entry
+	maxRowBytes = 8 << 20  // of the rows that a job keeps
 )
 
 // A Prefetcher prefetches for one replica. Start is safe for concurrent use. Only the state machine
@@ -139,6 +140,7 @@ func (p *Prefetcher) Start(commands [][]byte, plan func(job *Job, command []byte
 	finished := make(chan struct{})
 	go func() {
 		defer close(finished)
+		growStack()
 
 		var err error
 		if job.View, err = p.views.Acquire(); err != nil {
@@ -171,13 +173,32 @@ func (p *Prefetcher) Start(commands [][]byte, plan func(job *Job, command []byte
 func (j *Job) work(workers int) {
 	for i := int(j.taken.Add(1)); i <= len(j.tasks); i = int(j.taken.Add(1)) {
 		if workers < maxWorkers && i < len(j.tasks) {
-			go j.work(workers + 1)
+			go j.startWorker(workers + 1)
 			workers = maxWorkers
 		}
 		j.tasks[i-1]()
 		j.done.Done()
 	}
 }
+
+func (j *Job) startWorker(workers int) {
+	if int(j.taken.Load()) < len(j.tasks) {
+		growStack()
+		j.work(workers)
+	}
+}
+
+// growStack gives a new goroutine the stack that a read from the store needs. The runtime would otherwise double it
+// in the middle of that read, which costs far more, because it must then adjust dozens of frames.
+//
+//go:noinline
+func growStack() {
+	var frame [stackBytes]byte
+	use(frame[:])
+}
+
+//go:noinline
+func use([]byte) {}
 
 // Wants reports whether a kind of rows is being prefetched.
 func (j *Job) Wants(kind Kind) bool { return j.wanted[kind] }
