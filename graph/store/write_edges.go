@@ -80,13 +80,14 @@ func (w *Writer) Mutate(
 	}
 
 	if !mutations[0].Single {
-		return c.results, c.token(0, len(mutations)), nil
+		return c.results, c.token(new(callToken), 0, len(mutations)), nil
 	}
 
 	// Single mutations come from unrelated callers, whose reads must not have to wait for each other's writes.
+	tokens := make([]callToken, len(mutations))
 	for i := range c.results {
 		if r := &c.results[i]; r.Outcome != graph.Failed && r.Outcome != graph.Unknown {
-			r.Token = c.token(i, i+1)
+			r.Token = c.token(&tokens[i], i, i+1)
 			r.Count = c.count(ctx, i)
 		}
 	}
@@ -105,23 +106,20 @@ type mutateCall struct {
 	batches   []shardBatch  // the mutations of each shard that have no result yet
 
 	// single provides the backing arrays of the slices above if there is only one mutation. That
-	// saves five allocations.
+	// saves four allocations.
 	single struct {
-		mutation [1]graph.Mutation
-		result   [1]graph.MutationResult
-		inverse  [1]inverseEdge
-		batch    [1]shardBatch
-		index    [1]int
+		result  [1]graph.MutationResult
+		inverse [1]inverseEdge
+		batch   [1]shardBatch
+		index   [1]int
 	}
 }
 
-// newMutateCall groups the mutations by shard. It copies them, because the caller may retry the
-// originals on another node.
+// newMutateCall groups the mutations by shard.
 func (w *Writer) newMutateCall(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *mutateCall {
-	c := &mutateCall{writer: w, schema: schema, owners: w.meta.Owners(), wait: wait}
+	c := &mutateCall{writer: w, schema: schema, owners: w.meta.Owners(), wait: wait, mutations: mutations}
 	if len(mutations) == 1 {
 		s := &c.single
-		c.mutations = append(s.mutation[:0], mutations...)
 		c.results = s.result[:]
 		c.inverses = s.inverse[:]
 		c.batches = s.batch[:]
@@ -129,7 +127,6 @@ func (w *Writer) newMutateCall(schema *graph.Schema, mutations []graph.Mutation,
 		return c
 	}
 
-	c.mutations = slices.Clone(mutations)
 	c.results = make([]graph.MutationResult, len(mutations))
 	c.inverses = make([]inverseEdge, len(mutations))
 
@@ -330,12 +327,19 @@ func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 		i, article, def.Name, direction, graph.ErrConditionFailed)
 }
 
+// callToken is a token with room for the two slots of one mutation.
+type callToken struct {
+	token graph.Token
+	seen  [2]graph.SlotPosition
+}
+
 // token returns a consistency token that covers both directions of the mutations from start to end. If this
 // node does not know the position at which the destination's shard applied an inverse edge, the token
-// lists that edge as pending, so that a read waits for its delivery.
-func (c *mutateCall) token(start, end int) *graph.Token {
+// lists that edge as pending, so that a read waits for its delivery. The result uses the memory of buf.
+func (c *mutateCall) token(buf *callToken, start, end int) *graph.Token {
 	replicas := c.writer.replicas
-	t := graph.Token{Seen: make([]graph.SlotPosition, 0, 2)}
+	t := &buf.token
+	t.Seen = buf.seen[:0]
 	t.Undelivered = c.hasUndelivered(start, end)
 
 	for i := start; i < end && !t.Overflow; i++ {
@@ -365,7 +369,7 @@ func (c *mutateCall) token(start, end int) *graph.Token {
 		}
 	}
 
-	return &t
+	return t
 }
 
 // hasUndelivered reports whether a mutation from start to end is acknowledged before its inverse edge is confirmed.
