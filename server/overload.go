@@ -6,10 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/server/internal/capacity"
-	"github.com/lianadb/liana/server/internal/resp"
 )
 
 // respCommandBytes is the typical size of a Redis-protocol write command.
@@ -31,16 +29,9 @@ func (c *interceptor) paceRejection(ctx context.Context, err error, req any, siz
 	c.rejections.Wait(ctx, int(size))
 }
 
-// pacedRESPBackend applies paceRejection to writes on the Redis-protocol port.
-type pacedRESPBackend struct {
-	resp.Backend
-	interceptor *interceptor
-}
-
-func (b pacedRESPBackend) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
-	results, err := b.Backend.EditCounters(ctx, es)
-	b.interceptor.paceRejection(ctx, err, nil, int64(len(es))*respCommandBytes)
-	return results, err
+// paceRESPRejection applies paceRejection to a write on the Redis-protocol port.
+func (c *interceptor) paceRESPRejection(ctx context.Context, err error, edits int) {
+	c.paceRejection(ctx, err, nil, int64(edits)*respCommandBytes)
 }
 
 // admission emits the admission control metrics of one class of writes: small writes or batches.

@@ -33,10 +33,11 @@ func (s *Server) listenRESP(listen ListenFunc) (*resp.Server, error) {
 		OnAuthFailure: func(from net.Addr) {
 			s.interceptor.logAuthFailure("AUTH", from.String(), auth.ErrInvalidKey.Error())
 		},
-		TraceBatch: s.interceptor.traceRESPBatch,
-		Audit:      s.interceptor.auditRESPCommand,
-		Version:    s.version,
-		Log:        s.log,
+		TraceBatch:    s.interceptor.traceRESPBatch,
+		PaceRejection: s.interceptor.paceRESPRejection,
+		Audit:         s.interceptor.auditRESPCommand,
+		Version:       s.version,
+		Log:           s.log,
 	})
 	if err != nil {
 		return nil, bindError("resp_addr", err)
@@ -58,7 +59,9 @@ func (c *interceptor) traceRESPBatch(
 		endSpan()
 		elapsed := time.Since(start)
 		c.metrics.respBatches.observe(codes.OK, elapsed)
-		c.logSlow("resp "+first, caller, from.String, elapsed, trace, "commands", commands)
+		if c.isSlow(elapsed) {
+			c.logSlow("resp "+first, caller, from.String, elapsed, trace, "commands", commands)
+		}
 	}
 }
 
@@ -77,7 +80,7 @@ func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, comma
 
 func (s *Server) respBackend() resp.Backend {
 	if a := s.attached.Load(); a != nil && !s.interceptor.awaitsRestore(a.Backend.Schema()) {
-		return pacedRESPBackend{a.Backend, s.interceptor}
+		return a.Backend
 	}
 	return nil
 }

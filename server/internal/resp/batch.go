@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv/counter"
 )
 
@@ -135,7 +134,7 @@ func (b *batch) readOptions() graph.ReadOptions {
 // execute runs the batch and fills in b.results. The reads before the batch's first write share one lookup, and so
 // one confirmation by each shard's leader, as do those after its last write. Reads between two writes go through
 // the Raft log with the writes, which preserves the command order without needing separate log entries.
-func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dictionary.Dictionary, s *graph.Session) {
+func (b *batch) execute(ctx context.Context, server *Server, backend Backend, s *graph.Session) {
 	n := len(b.edits)
 	if cap(b.results) < n {
 		b.results = make([]graph.EditResult, n)
@@ -143,7 +142,7 @@ func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dicti
 	b.results = b.results[:n]
 
 	if len(b.stringEdits) > 0 {
-		if err := b.resolveStringIDs(ctx, dict(), s, backend.Owners()); err != nil {
+		if err := b.resolveStringIDs(ctx, server.host.Dictionary(), s, backend.Owners()); err != nil {
 			for i := range b.results {
 				b.results[i] = graph.EditResult{Err: err}
 			}
@@ -162,7 +161,7 @@ func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dicti
 	b.read(ctx, backend, s, 0, first)
 	for from := first; from < last; {
 		to := b.chunkEnd(from, last)
-		b.write(ctx, backend, s, from, to)
+		b.write(ctx, server, backend, s, from, to)
 		from = to
 	}
 	b.read(ctx, backend, s, last, n)
@@ -180,8 +179,12 @@ func (b *batch) chunkEnd(from, last int) int {
 	return to
 }
 
-func (b *batch) write(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
-	res, err := backend.EditCounters(graph.WithSchemaVersion(ctx, b.schema.Version), b.edits[from:to])
+func (b *batch) write(ctx context.Context, server *Server, backend Backend, s *graph.Session, from, to int) {
+	res, err := server.groups.editCounters(ctx, backend, b.schema.Version, b.edits[from:to])
+	if err != nil {
+		server.host.PaceRejection(ctx, err, to-from)
+	}
+
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}

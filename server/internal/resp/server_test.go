@@ -178,7 +178,8 @@ func newTestServer(t testing.TB, change func(*Config)) *testServer {
 		) (context.Context, func(int)) {
 			return ctx, func(int) {}
 		},
-		Version: func() string { return "test" }, Log: slog.New(slog.DiscardHandler),
+		PaceRejection: func(context.Context, error, int) {},
+		Version:       func() string { return "test" }, Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
