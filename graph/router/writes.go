@@ -62,7 +62,7 @@ func (r *Router) sendMutations(
 	}
 	defer permit.Release()
 
-	if !r.leadsWrites(len(ms), func() graph.Slot { return sourceSlot(s, &ms[0]) }) {
+	if !r.leadsWrites(len(ms), ms[0].Single, func() graph.Slot { return sourceSlot(s, &ms[0]) }) {
 		return r.routeMutations(ctx, permit, s, ms, wait, nil)
 	}
 
@@ -88,9 +88,10 @@ func (r *Router) sendMutations(
 }
 
 // leadsWrites reports whether this node probably leads the shards of n writes. It does not look at each write of
-// a batch, because that is the work of routing. firstSlot returns the slot of the first write.
-func (r *Router) leadsWrites(n int, firstSlot func() graph.Slot) bool {
-	if n == 1 {
+// a batch, because that is the work of routing. firstSlot returns the slot of the first write. Single writes share
+// a batch only if they have the same shard.
+func (r *Router) leadsWrites(n int, single bool, firstSlot func() graph.Slot) bool {
+	if n == 1 || single {
 		return r.cfg.Local.IsLeader(r.meta.ShardOf(firstSlot()))
 	}
 	return r.leadsAllShards()
@@ -222,7 +223,7 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	}
 	defer permit.Release()
 
-	if !r.leadsWrites(len(es), func() graph.Slot { return es[0].Counter.Slot() }) {
+	if !r.leadsWrites(len(es), es[0].Single, func() graph.Slot { return es[0].Counter.Slot() }) {
 		return r.routeEdits(ctx, permit, es, nil)
 	}
 
