@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -16,80 +15,103 @@ import (
 	"github.com/lianadb/liana/server/internal/capacity"
 )
 
-// unaryCall is a plain, multiplexed or JSON call in progress. Its steps are begin, admit, one or more attempts,
-// and end. The method serve runs all that follow begin, and a batchedCall runs them in separate parts.
-type unaryCall struct {
+// callGroup is what the calls of one method have in common if they come from one caller and begin together. A plain
+// call is a group of one.
+type callGroup struct {
 	interceptor *interceptor
-	ctx         context.Context
 	method      string
 	policy      methodPolicy
-	req         any
-	size        int64 // of req, in bytes
-	weight      int64 // of req, or 0 if it is unknown; see footprint.Scale
-	handle      grpc.UnaryHandler
+	series      *callSeries
 	start       time.Time
-	trace       *calltrace.Trace
-	endSpan     func(error) // nil unless the call has a span that nothing else ends
 
-	caller *auth.Caller   // nil for a health check
-	calls  capacity.Share // zero unless the call holds it
-	bytes  reservation
+	// authorize sets these fields.
+	caller *auth.Caller // nil for a health check
+	class  capacity.Class
+	calls  capacity.Share
+}
+
+func (g *callGroup) open(c *interceptor, method string) {
+	g.interceptor = c
+	g.method = method
+	g.policy = c.methods.policy(method)
+	g.series = c.metrics.series(method)
+	g.start = time.Now()
+}
+
+// authorize finds the caller and its share of the limit on calls.
+func (g *callGroup) authorize(ctx context.Context) (err error) {
+	c := g.interceptor
+	if g.caller, err = c.authorize(ctx, g.method); err != nil || g.caller == nil {
+		return err
+	}
+
+	g.class = g.policy.capacityClass(g.caller, g.method)
+	g.calls = c.shared.calls.Share(g.caller, g.class)
+	return nil
+}
+
+// unaryCall is a plain, multiplexed or JSON call in progress. Once its group is authorized, its steps are begin,
+// admit, one or more attempts, and end.
+type unaryCall struct {
+	callGroup
+	ctx     context.Context
+	req     any
+	weight  int64 // of req, or 0 if it is unknown; see footprint.Scale
+	handle  grpc.UnaryHandler
+	trace   *calltrace.Trace
+	endSpan func(error) // nil unless the call has a span that nothing else ends
+
+	counted bool // whether the call holds a unit of callGroup.calls
+	bytes   reservation
 
 	attempts int
 	schema   *graph.Schema // at the start of the latest attempt
 }
 
-func (u *unaryCall) begin(ctx context.Context, c *interceptor, method string, req any, handle grpc.UnaryHandler) {
-	u.interceptor = c
-	u.method = method
-	u.policy = c.methods.policy(method)
+func (u *unaryCall) begin(ctx context.Context, req any, handle grpc.UnaryHandler) {
+	u.ctx = ctx
 	u.req = req
-	u.size = requestSize(req)
 	u.handle = handle
-	u.start = time.Now()
-	u.ctx, u.trace = c.startTrace(ctx, u.start)
 }
 
-// serve runs all remaining steps.
+func (u *unaryCall) startTrace() { u.ctx, u.trace = u.interceptor.startTrace(u.ctx, u.start) }
+
+// serve runs all remaining steps of a call that is alone in its group.
 func (u *unaryCall) serve() (resp any, err error) {
 	defer func() { err = u.end(resp, err, recover()) }()
 
-	if err := u.admit(); err != nil {
+	if err := u.authorize(u.ctx); err != nil {
 		return nil, err
 	}
-	if u.caller == nil {
+	if u.caller == nil { // Health checks are exempt from the limits.
 		return u.handle(u.ctx, u.req)
+	}
+
+	if u.class == capacity.Write && u.ctx.Value(callerKey{}) == nil { // JSON calls do not pass checkHeaders.
+		u.ctx = context.WithValue(u.ctx, callerKey{}, u.caller)
+	}
+	if err := u.admit(); err != nil {
+		return nil, err
 	}
 	return u.invoke()
 }
 
-// admit authorizes the caller and applies the limits.
-func (u *unaryCall) admit() (err error) {
-	c := u.interceptor
-	u.caller, err = c.authorize(u.ctx, u.method)
-	if err != nil {
+// admit applies the limits.
+func (u *unaryCall) admit() error {
+	if err := u.calls.Acquire(1); err != nil {
 		return err
 	}
-	if u.caller == nil { // Health checks are exempt from the limits.
-		return nil
-	}
+	u.counted = true
 
-	class := u.policy.capacityClass(u.caller, u.method)
-	calls := c.shared.calls.Share(u.caller, class)
-	if err := calls.Acquire(1); err != nil {
-		return err
+	if u.weight == 0 {
+		u.weight = requestSize(u.req)
 	}
-	u.calls = calls
-
-	if weight := cmp.Or(u.weight, u.size); weight > smallRequestBytes {
-		if err := u.bytes.growTo(c.shared.requestBytes.Share(u.caller, class), weight); err != nil {
+	if u.weight > smallRequestBytes {
+		if err := u.bytes.growTo(u.interceptor.shared.requestBytes.Share(u.caller, u.class), u.weight); err != nil {
 			return err
 		}
 	}
 
-	if class == capacity.Write && u.ctx.Value(callerKey{}) == nil { // JSON calls do not pass checkHeaders.
-		u.ctx = context.WithValue(u.ctx, callerKey{}, u.caller)
-	}
 	if u.policy.audited {
 		u.ctx = api.WithCaller(u.ctx, u.caller.String())
 	}
@@ -104,9 +126,13 @@ const maxSchemaAttempts = 3
 // the handler returns, and invoke starts over.
 func (u *unaryCall) invoke() (any, error) {
 	for u.attempts < maxSchemaAttempts {
-		ctx, err := u.beginAttempt()
-		if err != nil {
+		if err := u.beginAttempt(u.interceptor.schema()); err != nil {
 			return nil, err
+		}
+
+		ctx := u.ctx
+		if u.caller.HasTypeRestriction() {
+			ctx = graph.WithSchemaVersion(ctx, u.schema.Version)
 		}
 
 		resp, err := u.handle(ctx, u.req)
@@ -117,18 +143,14 @@ func (u *unaryCall) invoke() (any, error) {
 	return nil, graph.ErrSchemaChanged
 }
 
-// beginAttempt checks the edge types of the request, and returns the context for its handler.
-func (u *unaryCall) beginAttempt() (context.Context, error) {
+// beginAttempt checks the edge types of the request. If the caller is restricted, the handler must use the same schema.
+func (u *unaryCall) beginAttempt(schema *graph.Schema) error {
 	u.attempts++
-	u.schema = u.interceptor.schema()
+	u.schema = schema
 	if !u.caller.HasTypeRestriction() {
-		return u.ctx, nil
+		return nil
 	}
-
-	if err := checkEdgeTypes(u.caller, u.schema, u.req); err != nil {
-		return nil, err
-	}
-	return graph.WithSchemaVersion(u.ctx, u.schema.Version), nil
+	return checkEdgeTypes(u.caller, schema, u.req)
 }
 
 // mustRepeat reports whether the attempt that has ended with err used an outdated schema and may be repeated.
@@ -148,19 +170,19 @@ func (u *unaryCall) mustRepeat(err error) bool {
 func (u *unaryCall) end(resp any, err error, panicked any) error {
 	c := u.interceptor
 	u.bytes.release()
-	if u.calls != (capacity.Share{}) {
+	if u.counted {
 		u.calls.Release(1)
 	}
 
 	if err != nil && u.policy.role == auth.Write {
-		c.paceRejection(u.ctx, err, u.req, u.size)
+		c.paceRejection(u.ctx, err, u.req, requestSize(u.req))
 	}
 	if err = c.panicToError(u.method, panicked, err); err != nil {
 		err = c.status(u.ctx, u.method, err)
 	}
 
 	elapsed := time.Since(u.start)
-	c.metrics.observe(u.method, status.Code(err), elapsed)
+	u.series.observe(status.Code(err), elapsed)
 	c.metrics.observeBatch(resp)
 	if c.isSlow(elapsed) && isLianaMethod(u.method) {
 		from := peerAddr(u.ctx)
@@ -168,7 +190,9 @@ func (u *unaryCall) end(resp any, err error, panicked any) error {
 			"code", status.Code(err).String())
 	}
 
-	c.auditCall(u.ctx, u.method, u.caller, u.req, resp, u.start, err)
+	if u.caller == nil || u.policy.isAudited() {
+		c.auditCall(u.ctx, u.method, u.caller, u.req, resp, u.start, err)
+	}
 	if u.endSpan != nil {
 		u.endSpan(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"maps"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -14,26 +15,54 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/api"
 )
 
-// sendFrame makes all calls in one frame. It returns each call's status code and encoded response.
-func sendFrame(t *testing.T, r *testEnv, method string, requests []proto.Message) ([]codes.Code, [][]byte) {
-	t.Helper()
-	stream, err := pb.NewMultiplexerClient(r.conn).Multiplex(testCtx(t))
-	if err != nil {
-		t.Fatal(err)
+// methodOf returns the method of a request that writes one edge or counter.
+func methodOf(req proto.Message) string {
+	requests, counters := api.SingleWrites()
+	maps.Copy(requests, counters)
+	for method, newRequest := range requests {
+		if proto.MessageName(newRequest()) == proto.MessageName(req) {
+			return method
+		}
 	}
+	return ""
+}
+
+// appendRecord appends a record without a timeout. Package callmux describes the kinds.
+func appendRecord(b []byte, kind byte, id uint32, method string, payload []byte) []byte {
+	b = binary.LittleEndian.AppendUint32(append(b, kind), id)
+	b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0, byte(len(method))), uint32(len(payload)))
+	return append(append(b, method...), payload...)
+}
+
+func appendCall(b []byte, id uint32, method string, req proto.Message) []byte {
+	payload, _ := proto.Marshal(req)
+	return appendRecord(b, 1, id, method, payload)
+}
+
+// sendFrame makes single writes in one frame. It returns each call's status code and encoded response.
+func sendFrame(ctx context.Context, t *testing.T, r *testEnv, requests ...proto.Message) ([]codes.Code, [][]byte) {
+	t.Helper()
 	var b []byte
 	for i, req := range requests {
-		payload, _ := proto.Marshal(req)
-		b = binary.LittleEndian.AppendUint32(append(b, 1), uint32(i))
-		b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0, byte(len(method))), uint32(len(payload)))
-		b = append(append(b, method...), payload...)
+		b = appendCall(b, uint32(i), methodOf(req), req)
+	}
+	return sendRecords(ctx, t, r, b, len(requests))
+}
+
+// sendRecords is like sendFrame for encoded records, whose call IDs are below n.
+func sendRecords(ctx context.Context, t *testing.T, r *testEnv, b []byte, n int) ([]codes.Code, [][]byte) {
+	t.Helper()
+	stream, err := pb.NewMultiplexerClient(r.conn).Multiplex(ctx)
+	if err != nil {
+		t.Fatal(err)
 	}
 	if err := errors.Join(stream.Send(&pb.CallFrame{Records: b}), stream.CloseSend()); err != nil {
 		t.Fatal(err)
 	}
-	statuses, responses := make([]codes.Code, len(requests)), make([][]byte, len(requests))
+	statuses, responses := make([]codes.Code, n), make([][]byte, n)
 	for {
 		frame, err := stream.Recv()
 		if err != nil {
@@ -108,7 +137,7 @@ func TestWritesOfAFrameShareBackendCallsButNotFailures(t *testing.T) {
 					Src: &pb.Vertex{Type: "user", Id: id}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: id},
 				}}
 			}
-			statuses, responses := sendFrame(t, r, pb.Graph_AddEdge_FullMethodName, requests)
+			statuses, responses := sendFrame(testCtx(t), t, r, requests...)
 			for i := range requests {
 				var resp pb.AddEdgeResponse
 				_ = proto.Unmarshal(responses[i], &resp)

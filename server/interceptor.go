@@ -114,11 +114,13 @@ func (c *interceptor) unary(
 	defer cancel()
 
 	var call unaryCall
+	call.open(c, info.FullMethod)
 	if stream := inboxStreamFrom(ctx); stream != nil { // A JSON call has none.
 		call.weight = stream.request.weight
 		call.bytes, stream.request.reserved = stream.request.reserved, reservation{}
 	}
-	call.begin(ctx, c, info.FullMethod, req, handle)
+	call.begin(ctx, req, handle)
+	call.startTrace()
 	return call.serve()
 }
 
@@ -253,7 +255,7 @@ func (c *interceptor) finishCall(ctx context.Context, method string, start time.
 	if err != nil {
 		err = c.status(ctx, method, err)
 	}
-	c.metrics.observe(method, status.Code(err), time.Since(start))
+	c.metrics.series(method).observe(status.Code(err), time.Since(start))
 	return err
 }
 

@@ -85,13 +85,17 @@ func (policy methodPolicy) capacityClass(caller *auth.Caller, method string) cap
 	return capacity.Operator
 }
 
+// isAudited reports whether the calls of a method have audit records.
+func (policy methodPolicy) isAudited() bool {
+	return policy.audited || policy.role.Includes(auth.Backup)
+}
+
 // auditMessage returns the log message of a method's audit records, or "" if it has none.
 func (t methodTable) auditMessage(method string) string {
-	policy, known := t[method]
-	switch {
+	switch policy := t.policy(method); {
 	case policy.audited:
 		return SensitiveCallMessage
-	case !known, policy.role.Includes(auth.Backup):
+	case policy.isAudited():
 		return adminCallMessage
 	}
 	return ""

@@ -62,6 +62,20 @@ func New(ctx context.Context, start time.Time, t Tracer) (context.Context, *Trac
 	return c, &c.trace
 }
 
+// SharedContext is a context whose steps go to a Trace that it shares with other requests.
+type SharedContext struct {
+	context.Context
+	Trace *Trace
+}
+
+// Value implements context.Context.
+func (c *SharedContext) Value(key any) any {
+	if _, ok := key.(contextKey); ok {
+		return c.Trace
+	}
+	return c.Context.Value(key)
+}
+
 // Step is a step in progress.
 type Step struct {
 	trace *Trace

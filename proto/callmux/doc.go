@@ -1,7 +1,7 @@
 // Package callmux carries concurrent unary gRPC calls on one bidirectional stream. Calls that are
 // ready at the same time share a message, so they also share the cost of headers, goroutines and
 // system calls. No call waits for a timer or for another call's handler, unless the calls choose to
-// share their work; see [Pending].
+// share their work; see [Group].
 //
 // Multiplexing is only an optimization. Either side may decline a call before it starts, for example
 // because no stream is open, a limit is reached or the server is stopping. The caller then makes a

@@ -10,7 +10,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 type counterStore interface {
@@ -43,23 +42,17 @@ type writeRequest interface {
 	identified
 }
 
-// decodeEdits completes es. decode must fill in their counters. It returns the context with which to apply them.
-func (s *counterService) decodeEdits(
-	ctx context.Context, req writeRequest, es []graph.CounterEdit, fields fieldMap, decode func(schemaCodec) error,
-) (context.Context, session, error) {
-	session, err := s.sessions.write(req.GetToken())
-	if err != nil {
-		return nil, session, err
-	}
+// decodeEditIDs sets the cause and the write ID of the edits of a request.
+func decodeEditIDs(req writeRequest, es []graph.CounterEdit) error {
 	id, err := decodeWriteID(req)
 	if err != nil {
-		return nil, session, err
+		return err
 	}
 
 	var cause graph.Cause
 	if req, ok := req.(withCause); ok {
 		if cause, err = decodeCause(req); err != nil {
-			return nil, session, err
+			return err
 		}
 	}
 
@@ -69,144 +62,7 @@ func (s *counterService) decodeEdits(
 		es[i].ID = id
 		es[i].ID.Ordinal = uint32(i)
 	}
-
-	ctx, err = s.ids.write(ctx, decode, func(md *graph.Metadata) error {
-		if err := md.ValidateEdits(es); err != nil || len(es) == 0 || es[0].Kind != counter.Put {
-			return fields.rename(err)
-		}
-		return md.Schema().CheckSettable("counter", &es[0].Counter) // A Set has only one edit.
-	})
-	return ctx, session, err
-}
-
-func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
-	return writeAlone[pb.IncrByResponse](s.prepare(ctx, req))
-}
-
-func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
-	return writeAlone[pb.SetCounterResponse](s.prepare(ctx, req))
-}
-
-func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
-	return writeAlone[pb.DeleteCounterResponse](s.prepare(ctx, req))
-}
-
-// preparedEdit is a Prepared that writes one counter.
-type preparedEdit struct {
-	batchMember
-	service *counterService
-	fields  fieldMap
-	edit    [1]graph.CounterEdit
-	result  [1]graph.EditResult
-}
-
-// prepare decodes a request that writes a single counter.
-func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Prepared, err error) {
-	w := &preparedEdit{service: s, fields: overwriteFields}
-	e := &w.edit[0]
-	field := "counter"
-	var ref *pb.CounterRef
-
-	switch req := req.(type) {
-	case *pb.IncrByRequest:
-		*e = decodeIncrement(req.GetIncrement())
-		ref = req.GetIncrement().GetCounter()
-		field = "increment.counter"
-		w.fields = incrementFields
-
-	case *pb.SetCounterRequest:
-		*e = graph.CounterEdit{
-			Kind:             counter.Put,
-			Value:            req.GetValue(),
-			ExpireAt:         req.GetExpireAt(),
-			RejectPastExpiry: true,
-		}
-		ref = req.GetCounter()
-
-	case *pb.DeleteCounterRequest:
-		e.Kind = counter.Remove
-		ref = req.GetCounter()
-
-	default:
-		return nil, errNoSingleWrite(req)
-	}
-
-	w.ctx, w.session, err = s.decodeEdits(ctx, req, w.edit[:], w.fields, func(sc schemaCodec) (err error) {
-		// A removal with a write ID assigns an internal ID even to an unknown string ID. A retry then
-		// refers to the same internal ID and is recognized as a duplicate.
-		creating := e.Kind != counter.Remove || e.ID.IsSet()
-		e.Counter, err = sc.creating(creating).decodeWritableCounter(field, ref)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	e.Single = true
-
-	// Only the edits of one shard share a batch, so that a slow shard delays no others.
-	w.key = batchKey{
-		schemaVersion: graph.SchemaVersionFrom(w.ctx),
-		shard:         s.owners().OfSlot(e.Counter.Slot()).Shard,
-		counter:       true,
-	}
-	return w, nil
-}
-
-func (p *preparedEdit) apply(ctx context.Context, batch []Prepared) error {
-	edits := make([]graph.CounterEdit, len(batch))
-	for i, other := range batch {
-		edits[i] = other.(*preparedEdit).edit[0]
-	}
-
-	results, err := p.service.backend.EditCounters(ctx, edits)
-	if err != nil {
-		return err
-	}
-
-	for i, other := range batch {
-		other.(*preparedEdit).result[0] = results[i]
-	}
 	return nil
-}
-
-func (p *preparedEdit) Finish() (any, error) {
-	e := &p.edit[0]
-	r := &p.result[0]
-	retryAloneIfNeeded(p, r.Err)
-	if p.err != nil {
-		return nil, p.fields.rename(p.err)
-	}
-
-	result := graph.EditsToken(p.edit[:], p.result[:])
-	if e.Kind == counter.Add && errors.Is(r.Err, graph.ErrOverflow) {
-		return nil, rpcerr.WithMetadata(r.Err, "field", "increment.delta", "limit", "a sum that fits in 64 bits")
-	}
-	if r.Err != nil {
-		return nil, p.fields.rename(r.Err)
-	}
-
-	// An increment that its bounds reject is a normal result, with Changed unset. The response to a Set has no such
-	// field, so it needs an error.
-	token := p.session.extend(p.ctx, result)
-	switch e.Kind {
-	case counter.Put:
-		if r.Outcome == counter.Capped {
-			return nil, graph.Invalidf("value", "a value between the metric's min and max",
-				"%d is out of range", e.Value)
-		}
-		return &pb.SetCounterResponse{Token: token}, nil
-
-	case counter.Remove:
-		return &pb.DeleteCounterResponse{Changed: r.Changed, Token: token}, nil
-	}
-
-	return &pb.IncrByResponse{
-		Value:   r.Value,
-		Changed: r.Changed,
-		Quota:   encodeQuotaStatus(r.Quota),
-		Token:   token,
-		Hint:    p.service.hints.forCounter(&e.Counter),
-	}, nil
 }
 
 func (s *counterService) BatchIncrBy(ctx context.Context, req *pb.BatchIncrByRequest) (*pb.BatchIncrByResponse, error) {
@@ -217,7 +73,16 @@ func (s *counterService) BatchIncrBy(ctx context.Context, req *pb.BatchIncrByReq
 	for i, p := range req.GetIncrements() {
 		es[i] = decodeIncrement(p)
 	}
-	ctx, session, err := s.decodeEdits(ctx, req, es, incrementsFields, func(sc schemaCodec) (err error) {
+
+	session, err := s.sessions.write(req.GetToken())
+	if err != nil {
+		return nil, err
+	}
+	if err := decodeEditIDs(req, es); err != nil {
+		return nil, err
+	}
+
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		sc = sc.creating(true)
 		for i, p := range req.GetIncrements() {
 			if es[i].Counter, err = sc.decodeWritableCounter("counter", p.GetCounter()); err != nil {
@@ -227,7 +92,7 @@ func (s *counterService) BatchIncrBy(ctx context.Context, req *pb.BatchIncrByReq
 			}
 		}
 		return nil
-	})
+	}, func(md *graph.Metadata) error { return incrementsFields.rename(md.ValidateEdits(es)) })
 	if err != nil {
 		return nil, err
 	}

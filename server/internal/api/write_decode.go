@@ -39,15 +39,6 @@ type edgeWriteRequest interface {
 	GetConditions() []*pb.Condition
 }
 
-// unresolvedMutation is an edgeWriteRequest that has been decoded as far as possible without the schema.
-type unresolvedMutation struct {
-	partial    graph.Mutation // lacks the edge type, the endpoints and the conditions
-	edgeType   string
-	src, dst   *pb.Vertex
-	conditions []*pb.Condition
-	edgeTime   int64 // see DeleteEdgeRequest.edge_time
-}
-
 // decodeEdgeWait returns what the write waits for before it responds.
 func decodeEdgeWait(req edgeWriteRequest) (graph.Wait, error) {
 	wait, err := decodeWait(req.GetWait())
@@ -61,67 +52,65 @@ func decodeEdgeWait(req edgeWriteRequest) (graph.Wait, error) {
 	return wait, nil
 }
 
-// decodeEdgeWrite decodes the parts of req that do not depend on the schema.
-func decodeEdgeWrite(req edgeWriteRequest) (unresolvedMutation, error) {
-	m, edge, err := decodeOperation(req)
+// decodeEdgeWrite sets m from req, and returns its edge type. An endpoint with a string ID may get a provisional
+// internal ID until sc has resolved it; see requestIDs.resolve.
+func (sc schemaCodec) decodeEdgeWrite(req edgeWriteRequest, m *graph.Mutation) (*graph.EdgeTypeDef, error) {
+	edge, err := decodeOperation(req, m)
 	if err != nil {
-		return unresolvedMutation{}, err
+		return nil, err
 	}
 	if m.ID, err = decodeWriteID(req); err != nil {
-		return unresolvedMutation{}, err
+		return nil, err
 	}
 
 	if !m.Keep.Has(graph.FieldTime) {
 		m.Time = edge.GetTime()
 	}
 	if err := graph.ValidateTimeUnit("time", m.Time, req.GetAllow1970()); err != nil {
-		return unresolvedMutation{}, requestFields(m.Op).rename(err)
+		return nil, requestFields(m.Op).rename(err)
 	}
 	if m.Props, err = decodeAttributes(edge); err != nil {
-		return unresolvedMutation{}, requestFields(m.Op).rename(err)
+		return nil, requestFields(m.Op).rename(err)
 	}
 
-	r := unresolvedMutation{
-		partial:    m,
-		edgeType:   edge.GetType(),
-		src:        edge.GetSrc(),
-		dst:        edge.GetDst(),
-		conditions: req.GetConditions(),
+	def, err := sc.decodeNames(edge, m)
+	if err != nil {
+		return nil, err
 	}
+
+	var edgeTime int64
 	if req, ok := req.(*pb.DeleteEdgeRequest); ok {
-		r.edgeTime = req.GetEdgeTime()
+		edgeTime = req.GetEdgeTime()
 	}
-	return r, nil
+	if err := resolveDeleteTime(def, m, edgeTime); err != nil {
+		return nil, err
+	}
+
+	m.Conditions, err = sc.decodeConditions(def, req.GetConditions())
+	return def, err
 }
 
-// decodeOperation returns a mutation with the fields that differ between the kinds of request, and the
-// request's edge.
-func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
-	var m graph.Mutation
+// decodeOperation resets m to the fields that differ between the kinds of request, and returns the request's edge.
+func decodeOperation(req edgeWriteRequest, m *graph.Mutation) (*pb.Edge, error) {
 	switch req := req.(type) {
 	case *pb.AddEdgeRequest:
-		m.Op = graph.OpAdd
+		*m = graph.Mutation{Op: graph.OpAdd, Quota: decodeQuota(req.GetQuota()), AllowOld: req.GetAllowOld()}
 		if req.GetUpsert() {
 			m.Op = graph.OpUpsert
 		}
-		m.Quota = decodeQuota(req.GetQuota())
-		m.AllowOld = req.GetAllowOld()
-		return m, req.GetEdge(), nil
+		return req.GetEdge(), nil
 
 	case *pb.UpdateEdgeRequest:
 		keep, err := decodeKeptFields(graph.OpUpdate, req.GetUpdateMask(), req.GetEdge())
-		m.Op = graph.OpUpdate
-		m.Keep = keep
-		return m, req.GetEdge(), err
+		*m = graph.Mutation{Op: graph.OpUpdate, Keep: keep}
+		return req.GetEdge(), err
 
 	case *pb.ToggleEdgeRequest:
-		m.Op = graph.OpToggle
-		m.Quota = decodeQuota(req.GetQuota())
-		return m, req.GetEdge(), nil
+		*m = graph.Mutation{Op: graph.OpToggle, Quota: decodeQuota(req.GetQuota())}
+		return req.GetEdge(), nil
 
 	case *pb.DeleteEdgeRequest:
-		m.Op = graph.OpDelete
-		m.AllowOld = req.GetAllowOld()
+		*m = graph.Mutation{Op: graph.OpDelete, AllowOld: req.GetAllowOld()}
 		edge := &pb.Edge{
 			Src:    req.GetSrc(),
 			Type:   req.GetType(),
@@ -129,38 +118,30 @@ func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
 			Time:   req.GetTime(),
 			Labels: req.GetLabels(),
 		}
-		return m, edge, nil
+		return edge, nil
 	}
-	return m, nil, errNoSingleWrite(req)
+	return nil, errNoSingleWrite(req)
 }
 
-// decodeNames returns the request's edge type and its complete mutation. It does not change r. An endpoint with
-// a string ID may get a provisional internal ID until sc has resolved it; see requestIDs.resolve.
-func (r *unresolvedMutation) decodeNames(sc schemaCodec) (*graph.EdgeTypeDef, graph.Mutation, error) {
-	m := r.partial
+// decodeNames sets the type and the endpoints of m, and returns that type.
+func (sc schemaCodec) decodeNames(edge *pb.Edge, m *graph.Mutation) (*graph.EdgeTypeDef, error) {
 	if sc.stringIDs != nil {
-		def, ok := sc.EdgeType(r.edgeType)
-		sc = sc.creating(ok && needsStableIDs(def, &m))
+		def, ok := sc.EdgeType(edge.GetType())
+		sc = sc.creating(ok && needsStableIDs(def, m))
 	}
 
-	def, src, dst, err := sc.decodeEndpoints(r.edgeType, r.src, r.dst)
+	def, src, dst, err := sc.decodeEndpoints(edge.GetType(), edge.GetSrc(), edge.GetDst())
 	if err != nil {
 		if m.Op != graph.OpDelete { // Only a delete has its endpoints at the top level of the request.
 			err = graph.PrefixField("edge", err)
 		}
-		return nil, graph.Mutation{}, err
+		return nil, err
 	}
+
 	m.Type = def.ID
 	m.Src = src
 	m.Dst = dst
-
-	if err := resolveDeleteTime(def, &m, r.edgeTime); err != nil {
-		return nil, graph.Mutation{}, err
-	}
-	if m.Conditions, err = sc.decodeConditions(def, r.conditions); err != nil {
-		return nil, graph.Mutation{}, err
-	}
-	return def, m, nil
+	return def, nil
 }
 
 // needsStableIDs reports whether a mutation must assign permanent internal IDs to string IDs that

@@ -5,8 +5,11 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/batching"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -17,156 +20,192 @@ type mutator interface {
 }
 
 func (s *graphService) AddEdge(ctx context.Context, req *pb.AddEdgeRequest) (*pb.AddEdgeResponse, error) {
-	return writeAlone[pb.AddEdgeResponse](s.prepare(ctx, req))
+	return responseAs[pb.AddEdgeResponse](s.writeAlone(ctx, req))
 }
 
 func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest) (*pb.UpdateEdgeResponse, error) {
-	return writeAlone[pb.UpdateEdgeResponse](s.prepare(ctx, req))
+	return responseAs[pb.UpdateEdgeResponse](s.writeAlone(ctx, req))
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
-	return writeAlone[pb.DeleteEdgeResponse](s.prepare(ctx, req))
+	return responseAs[pb.DeleteEdgeResponse](s.writeAlone(ctx, req))
 }
 
 func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest) (*pb.ToggleEdgeResponse, error) {
-	return writeAlone[pb.ToggleEdgeResponse](s.prepare(ctx, req))
+	return responseAs[pb.ToggleEdgeResponse](s.writeAlone(ctx, req))
 }
 
-// preparedMutation is a Prepared that writes one edge.
-type preparedMutation struct {
-	batchMember
-	service     *graphService
+func (s *graphService) writeAlone(ctx context.Context, req edgeWriteRequest) (proto.Message, error) {
+	g := WriteGroup{edges: s}
+	g.begin(ctx, s.ids, s.owners())
+	return g.serveOne(ctx, req)
+}
+
+// edgeBatch is a WriteBatch of edges. Its slices have one element for each write.
+type edgeBatch struct {
+	batchState
+	wait      graph.Wait
+	writes    []edgeWrite
+	mutations []graph.Mutation
+	results   []graph.MutationResult
+	hint      *pb.WriteHint // for the edge type of the first write
+}
+
+// edgeWrite is what a response needs besides the mutation and its result.
+type edgeWrite struct {
+	session     session
 	def         *graph.EdgeTypeDef
-	mutation    graph.Mutation
+	dst         uint64 // as in the request, because the backend may swap the endpoints of the mutation
 	returnCount bool
-	result      graph.MutationResult // set by apply
 }
 
-// prepare decodes a request that writes a single edge.
-func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (Prepared, error) {
-	session, err := s.sessions.write(req.GetToken())
-	if err != nil {
-		return nil, err
+// addEdge decodes a request that writes a single edge.
+func (g *WriteGroup) addEdge(req edgeWriteRequest, alone bool) (batch int, err error) {
+	w := edgeWrite{returnCount: req.GetReturnCount()}
+	if w.session, err = g.edges.sessions.write(req.GetToken()); err != nil {
+		return 0, err
 	}
 	wait, err := decodeEdgeWait(req)
 	if err != nil {
-		return nil, err
-	}
-	request, err := decodeEdgeWrite(req)
-	if err != nil {
-		return nil, err
+		return 0, err
 	}
 
-	// The context records which schema gave the names their meaning, so that the shard can reject an outdated one.
-	ctx, sc, err := s.ids.beginWrite(ctx)
-	if err != nil {
-		return nil, err
-	}
-	def, m, err := s.resolveMutation(ctx, sc, &request)
-	if err != nil {
-		return nil, err
-	}
-
-	// Storage swaps the endpoints of a symmetric edge whose source has the larger ID. It would then count the
-	// edges of the wrong vertex.
-	swapped := def.Symmetric && m.Src > m.Dst
-	m.ReturnCount = req.GetReturnCount() && !swapped
-	m.Single = true
-
-	// A batch responds when its slowest write does. Only writes that wait for the same shards may share one.
-	owners := s.owners()
-	forward, dst := def.Locate(m.Src, m.Dst)
-	key := batchKey{
-		schemaVersion: graph.SchemaVersionFrom(ctx),
-		shard:         owners.OfSlot(graph.SlotOf(forward.Vertex)).Shard,
-		inverseShard:  owners.OfSlot(graph.SlotOf(def.InverseList(dst).Vertex)).Shard,
-		wait:          wait,
-	}
-
-	return &preparedMutation{
-		batchMember: batchMember{
-			ctx:     ctx,
-			key:     key,
-			session: session,
-		},
-		service:     s,
-		def:         def,
-		mutation:    m,
-		returnCount: req.GetReturnCount(),
-	}, nil
-}
-
-// resolveMutation returns the edge type of a request, and its mutation with the final IDs of both endpoints.
-func (s *graphService) resolveMutation(
-	ctx context.Context, sc schemaCodec, request *unresolvedMutation,
-) (*graph.EdgeTypeDef, graph.Mutation, error) {
-	def, m, err := request.decodeNames(sc)
-	if err != nil {
-		return nil, graph.Mutation{}, err
-	}
-	if !sc.hasStringIDs() {
-		return def, m, nil
+	var m graph.Mutation
+	earlierIDs := g.countStringIDs()
+	if err := w.decode(g.codec, req, &m); err != nil {
+		return 0, err
 	}
 
 	// Resolving a string ID can add it to the dictionary. Validate first, so that an invalid request changes nothing.
-	md := s.ids.dict.Meta()
-	if err := md.NormalizeMutations(md.Schema(), []graph.Mutation{m}); err != nil {
-		return nil, graph.Mutation{}, requestFields(m.Op).rename(err)
+	hasStringIDs := g.countStringIDs() > earlierIDs
+	if hasStringIDs {
+		md := g.ids.dict.Meta()
+		if err := md.NormalizeMutations(md.Schema(), []graph.Mutation{m}); err != nil {
+			return 0, requestFields(m.Op).rename(err)
+		}
 	}
 
-	changed, err := sc.stringIDs.resolve(ctx, graph.ReadOptions{Level: graph.Linearizable})
-	if err != nil {
-		return nil, graph.Mutation{}, err
+	// A batch responds when its slowest write does. Only writes that wait for the same shards may share one.
+	forward, dst := w.def.Locate(m.Src, m.Dst)
+	key := batchKey{
+		shard:        g.owners.OfSlot(graph.SlotOf(forward.Vertex)).Shard,
+		inverseShard: g.owners.OfSlot(graph.SlotOf(w.def.InverseList(dst).Vertex)).Shard,
+		wait:         wait,
+		stringIDs:    hasStringIDs,
 	}
-	if !changed {
-		return def, m, nil
-	}
+	// A write that does not wait for its inverse edge needs that shard's leader only if its destination is new.
+	key.alone = alone || hasStringIDs && wait == graph.WaitForward && key.shard != key.inverseShard
 
-	// m holds a provisional ID. The codec now returns the final ones.
-	return request.decodeNames(sc)
+	batch = g.findBatch(key, func(size int) WriteBatch {
+		return &edgeBatch{
+			batchState: batchState{group: g},
+			wait:       wait,
+			writes:     make([]edgeWrite, 0, size),
+			mutations:  make([]graph.Mutation, 0, size),
+		}
+	})
+
+	b := g.batches[batch].(*edgeBatch)
+	i := len(b.writes)
+	b.writes = append(b.writes, w)
+	b.mutations = append(b.mutations, m)
+	if hasStringIDs {
+		b.decoders = append(b.decoders, func(sc schemaCodec) error {
+			return b.writes[i].decode(sc, req, &b.mutations[i])
+		})
+	}
+	return batch, nil
 }
 
-func (m *preparedMutation) apply(ctx context.Context, batch []Prepared) error {
-	mutations := make([]graph.Mutation, len(batch))
-	for i, other := range batch {
-		mutations[i] = other.(*preparedMutation).mutation
-	}
-
-	results, _, err := m.service.backend.Mutate(ctx, mutations, m.key.wait)
-	if err != nil {
+// decode sets m and the fields of w that depend on the schema.
+func (w *edgeWrite) decode(sc schemaCodec, req edgeWriteRequest, m *graph.Mutation) (err error) {
+	if w.def, err = sc.decodeEdgeWrite(req, m); err != nil {
 		return err
 	}
+	w.dst = m.Dst
 
-	for i, other := range batch {
-		other.(*preparedMutation).result = results[i]
-	}
+	// Storage swaps the endpoints of a symmetric edge whose source has the larger ID. It would then count the
+	// edges of the wrong vertex.
+	swapped := w.def.Symmetric && m.Src > m.Dst
+	m.ReturnCount = w.returnCount && !swapped
+	m.Single = true
 	return nil
 }
 
-func (m *preparedMutation) Finish() (any, error) {
-	retryAloneIfNeeded(m, m.result.Err)
+func (b *edgeBatch) Capacity() int { return cap(b.writes) }
 
-	fields := requestFields(m.mutation.Op)
-	if m.err != nil {
-		return nil, fields.rename(m.err)
+func (b *edgeBatch) Apply(ctx context.Context) {
+	s := b.group.edges
+	b.apply(ctx, func(ctx context.Context) (err error) {
+		b.results, _, err = s.backend.Mutate(ctx, b.mutations, b.wait)
+		return err
+	})
+
+	if b.err == nil {
+		b.hint = s.hints.forEdge(b.writes[0].def, b.mutations[0].Src)
+		b.countOutcomes()
 	}
-	m.service.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(m.result.Outcome)})
-	if err := m.resultError(); err != nil {
+}
+
+func (b *edgeBatch) countOutcomes() {
+	outcomes := make([]pb.Outcome, 0, len(b.results))
+	for i := range b.results {
+		if !b.mustRepeat(i) {
+			outcomes = append(outcomes, encodeOutcome(b.results[i].Outcome))
+		}
+	}
+	b.group.edges.metrics.CountOutcomes(outcomes)
+}
+
+// mustRepeat reports whether write i has had no effect, and may succeed without the others.
+func (b *edgeBatch) mustRepeat(i int) bool {
+	switch {
+	case len(b.writes) == 1:
+		return false
+	case b.err != nil:
+		return batching.MayConcernOneWrite(b.err)
+	}
+	return batching.MayConcernAnotherWrite(b.results[i].Err)
+}
+
+func (b *edgeBatch) Response(ctx context.Context, i int) (proto.Message, error) {
+	if b.mustRepeat(i) {
+		return nil, ErrRepeatAlone
+	}
+
+	fields := requestFields(b.mutations[i].Op)
+	if b.err != nil {
+		return nil, fields.rename(b.err)
+	}
+
+	s := b.group.edges
+	m := appliedMutation{edgeWrite: &b.writes[i], mutation: &b.mutations[i], result: &b.results[i]}
+	if err := m.resultError(ctx); err != nil {
 		return nil, fields.rename(err)
 	}
 
 	var count *uint64
 	if m.returnCount {
-		count = m.service.countAfterWrite(m.ctx, m.def, m.mutation.Dst, m.session.Token, &m.result)
+		count = s.countAfterWrite(ctx, m.def, m.dst, m.session.Token, m.result)
 	}
-	return m.response(count), nil
+	hint := b.hint
+	if m.def != b.writes[0].def {
+		hint = s.hints.forEdge(m.def, m.mutation.Src)
+	}
+	return m.response(ctx, count, hint), nil
+}
+
+// appliedMutation is one write of an edgeBatch that has results.
+type appliedMutation struct {
+	*edgeWrite
+	mutation *graph.Mutation
+	result   *graph.MutationResult
 }
 
 // response returns the response to a write that has succeeded. count may be nil.
-func (m *preparedMutation) response(count *uint64) any {
-	r := &m.result
-	token := m.session.extend(m.ctx, r.Token)
-	hint := m.service.hints.forEdge(m.def, m.mutation.Src)
+func (m *appliedMutation) response(ctx context.Context, count *uint64, hint *pb.WriteHint) proto.Message {
+	r := m.result
+	token := m.session.extend(ctx, r.Token)
 
 	switch m.mutation.Op {
 	case graph.OpUpdate:
@@ -210,7 +249,7 @@ func (m *preparedMutation) response(count *uint64) any {
 }
 
 // created reports whether the write created the edge. A toggle also reports a new label as created.
-func (m *preparedMutation) created() bool {
+func (m *appliedMutation) created() bool {
 	if m.result.Created {
 		return true
 	}
@@ -224,8 +263,8 @@ func (m *preparedMutation) created() bool {
 
 // resultError returns the error in the write's own result. An edge is stored in its source's list and then
 // copied to its destination's list. If the copy is still pending, the error's metadata holds the result.
-func (m *preparedMutation) resultError() error {
-	r := &m.result
+func (m *appliedMutation) resultError(ctx context.Context) error {
+	r := m.result
 	switch r.Outcome {
 	case graph.Missing:
 		return graph.ErrNoEdge
@@ -233,7 +272,7 @@ func (m *preparedMutation) resultError() error {
 		metadata := []string{
 			"changed", strconv.FormatBool(r.Changed),
 			"created", strconv.FormatBool(m.created()),
-			"token", m.session.extend(m.ctx, r.Token),
+			"token", m.session.extend(ctx, r.Token),
 			"previous_label", r.PreviousLabel,
 		}
 		if r.Quota.ResetAt != 0 {

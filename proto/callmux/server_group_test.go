@@ -3,41 +3,53 @@ package callmux
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// batcher records the batches of a server. A request has the form "key prepare run finish". The last three words
+// batcher records the batches of a server. A request has the form "key start run finish". The last three words
 // are optional, and give the time that each step waits. After the prefix "!", the step ignores its context, as a read
-// from a disk does. Calls with the same key may share a batch.
+// from a disk does. The calls of a group share a batch if they have the same key.
 type batcher struct {
+	stream atomic.Pointer[serverStream]
+
 	mu       sync.Mutex
 	started  []string // for each batch, the keys of its calls
 	ended    []time.Time
 	finished []string // the requests, in the order in which their calls ended
 }
 
-func (b *batcher) intercept(ctx context.Context, req any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
-	text := req.(*pb.HasEdgeRequest).Type
-	words := strings.Fields(text + " - - -")
+func (b *batcher) serve(g *Group) {
+	b.stream.Store(g.stream)
+	works := map[string]*testWork{}
+	for call, req := range g.Calls() {
+		text := req.(*pb.HasEdgeRequest).Type
+		waitInStep(call, word(text, 1))
 
-	waitInStep(ctx, words[1])
-	return &testPending{
-		batcher: b,
-		ctx:     ctx,
-		text:    text,
-		words:   words,
-	}, nil
+		key := word(text, 0)
+		if works[key] == nil {
+			works[key] = &testWork{batcher: b}
+		}
+		works[key].calls = append(works[key].calls, call)
+		works[key].texts = append(works[key].texts, text)
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(works)) {
+		g.Schedule(works[key], works[key].calls)
+	}
 }
+
+func word(text string, i int) string { return strings.Fields(text + " - - -")[i] }
 
 func waitInStep(ctx context.Context, word string) {
 	word, ignoresContext := strings.CutPrefix(word, "!")
@@ -56,36 +68,31 @@ func (b *batcher) state() (started string, ended []time.Time, finished string) {
 	return started, slices.Clone(b.ended), strings.Join(b.finished, ",")
 }
 
-type testPending struct {
+type testWork struct {
 	*batcher
-	ctx   context.Context
-	text  string
-	words []string
+	calls []*ServerCall
+	texts []string
 }
 
-func (p *testPending) Context() context.Context { return p.ctx }
+func (w *testWork) Run(ctx context.Context) {
+	w.mu.Lock()
+	w.started = append(w.started, strings.Repeat(word(w.texts[0], 0), len(w.calls)))
+	w.mu.Unlock()
 
-func (p *testPending) Joins(first Pending) bool { return p.words[0] == first.(*testPending).words[0] }
+	waitInStep(ctx, word(w.texts[0], 2))
 
-func (p *testPending) Run(ctx context.Context, batch []Pending) {
-	p.mu.Lock()
-	p.started = append(p.started, strings.Repeat(p.words[0], len(batch)))
-	p.mu.Unlock()
-
-	waitInStep(ctx, p.words[2])
-
-	p.mu.Lock()
-	p.ended = append(p.ended, time.Now())
-	p.mu.Unlock()
+	w.mu.Lock()
+	w.ended = append(w.ended, time.Now())
+	w.mu.Unlock()
 }
 
-func (p *testPending) Finish() (any, error) {
-	waitInStep(p.ctx, p.words[3])
+func (w *testWork) Finish(i int) (any, error) {
+	waitInStep(w.calls[i], word(w.texts[i], 3))
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.finished = append(p.finished, p.text)
-	return &pb.HasEdgeResponse{Token: p.text}, nil
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.finished = append(w.finished, w.texts[i])
+	return &pb.HasEdgeResponse{Token: w.texts[i]}, nil
 }
 
 // frameOf returns a frame with a call for each request. A request may end with "/" and a timeout.
@@ -101,12 +108,14 @@ func frameOf(firstID uint32, requests ...string) *pb.CallFrame {
 }
 
 func runBatcher(t *testing.T, test func(*testing.T, *batcher, pb.Multiplexer_MultiplexClient)) {
+	runBatcherWith(t, ServerConfig{}, test)
+}
+
+func runBatcherWith(t *testing.T, cfg ServerConfig, test func(*testing.T, *batcher, pb.Multiplexer_MultiplexClient)) {
 	b := new(batcher)
-	cfg := ServerConfig{
-		Interceptor: b.intercept,
-		Batched:     func(string) bool { return true },
-	}
 	runWith(t, cfg, func(t *testing.T, e *env) {
+		newRequest := func() proto.Message { return new(pb.HasEdgeRequest) }
+		e.server.GroupCalls(b.serve, map[string]func() proto.Message{testMethod: newRequest})
 		raw, err := e.client.rpc.Multiplex(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -117,11 +126,12 @@ func runBatcher(t *testing.T, test func(*testing.T, *batcher, pb.Multiplexer_Mul
 	})
 }
 
-func TestBatchesGroupByFrameKeyAndDeadline(t *testing.T) {
+func TestBatchesShareAGroupAKeyAndADeadline(t *testing.T) {
 	runBatcher(t, func(t *testing.T, b *batcher, raw pb.Multiplexer_MultiplexClient) {
 		const a, c = "a - 1h", "c - 1h"
 		start := time.Now()
 		_ = raw.Send(frameOf(1, a+"/1s", c, a+"/990ms", c, a+"/1s", a+"/5s", c+"/5s"))
+		synctest.Wait()
 		_ = raw.Send(frameOf(200, c))
 		started, _, _ := b.state()
 		want(t, "batches", started, "a aaa c c cc")
@@ -147,7 +157,7 @@ func TestBatchIsCanceledWithItsLastCall(t *testing.T) {
 }
 
 func TestWaitingStepDelaysNoOtherCall(t *testing.T) {
-	for _, slow := range []string{"a 1s", "b - 1s", "a - - 1s"} {
+	for _, slow := range []string{"b - 1s", "a - - 1s"} {
 		t.Run(slow, func(t *testing.T) {
 			runBatcher(t, func(t *testing.T, b *batcher, raw pb.Multiplexer_MultiplexClient) {
 				start := time.Now()
@@ -166,7 +176,7 @@ func TestWaitingStepDelaysNoOtherCall(t *testing.T) {
 }
 
 func TestStalledStepDelaysOtherCallsOnlyBriefly(t *testing.T) {
-	for _, stalled := range []string{"a !1s", "a - - !1s"} {
+	for _, stalled := range []string{"b - !1s", "a - - !1s"} {
 		for position := range 3 {
 			t.Run(fmt.Sprint(stalled, " at ", position), func(t *testing.T) {
 				runBatcher(t, func(t *testing.T, _ *batcher, raw pb.Multiplexer_MultiplexClient) {
@@ -195,6 +205,51 @@ func TestResponsesOfABatchShareAFrame(t *testing.T) {
 	runBatcher(t, func(t *testing.T, _ *batcher, raw pb.Multiplexer_MultiplexClient) {
 		_ = raw.Send(frameOf(1, slices.Repeat([]string{"a - 1ms"}, 50)...))
 		want(t, "responses in the first frame", countRecords(t, raw), 50)
+	})
+}
+
+func TestFramesThatWaitTogetherFormOneGroup(t *testing.T) {
+	runBatcher(t, func(t *testing.T, b *batcher, raw pb.Multiplexer_MultiplexClient) {
+		// The first call keeps the stream's only worker busy while the later frames arrive.
+		_ = raw.Send(frameOf(1, "a !1s", "a"))
+		synctest.Wait()
+		s := b.stream.Load()
+		s.mu.Lock()
+		s.spare = true // No other worker wakes up.
+		s.mu.Unlock()
+
+		for id := range uint32(3) {
+			_ = raw.Send(frameOf(10+id, "c"))
+			synctest.Wait()
+		}
+		time.Sleep(time.Second)
+		started, _, _ := b.state()
+		want(t, "batches", started, "aa ccc")
+	})
+}
+
+func TestRejectedCallsLeaveTheirGroup(t *testing.T) {
+	cfg := ServerConfig{Weigh: func(_ string, request []byte) (int64, bool) { return 1, len(request) < 100 }}
+	runBatcherWith(t, cfg, func(t *testing.T, b *batcher, raw pb.Multiplexer_MultiplexClient) {
+		frame := frameOf(1, strings.Repeat("x", 100), "a", "a")
+		frame.Records = record{kindCall, 4, 0, []byte(testMethod), []byte{0xff}}.appendTo(frame.Records)
+		_ = raw.Send(frame)
+
+		kinds := map[uint32]kind{}
+		for len(kinds) < 4 {
+			frame, err := raw.Recv()
+			if err != nil {
+				t.Fatal(err)
+			}
+			for r, rest, err := cutRecord(frame.Records); err == nil; r, rest, err = cutRecord(rest) {
+				kinds[r.id] = r.kind
+			}
+		}
+
+		got := [...]kind{kinds[1], kinds[2], kinds[3], kinds[4]}
+		want(t, "results", got, [...]kind{kindDeclined, kindResponse, kindResponse, kindError})
+		started, _, _ := b.state()
+		want(t, "batches", started, "aa")
 	})
 }
 
