@@ -59,11 +59,6 @@ func (g *WriteGroup) addCounter(req writeRequest, alone bool) (batch int, err er
 		if err := g.ids.dict.Meta().ValidateEdits([]graph.CounterEdit{edit[0]}); err != nil {
 			return 0, editFields(edit[0].Kind).rename(err)
 		}
-		if edit[0].Kind == counter.Put {
-			if err := g.codec.CheckSettable("counter", &edit[0].Counter); err != nil {
-				return 0, err
-			}
-		}
 	}
 
 	// Only the edits of one shard share a batch, so that a slow shard delays no others.
@@ -130,8 +125,13 @@ func (sc schemaCodec) decodeCounterWrite(req writeRequest, es []graph.CounterEdi
 	// A removal with a write ID assigns an internal ID even to an unknown string ID. A retry then
 	// refers to the same internal ID and is recognized as a duplicate.
 	creating := e.Kind != counter.Remove || e.ID.IsSet()
-	e.Counter, err = sc.creating(creating).decodeWritableCounter(field, ref)
-	return err
+	if e.Counter, err = sc.creating(creating).decodeWritableCounter(field, ref); err != nil {
+		return err
+	}
+	if e.Kind == counter.Put {
+		return sc.CheckSettable(field, &e.Counter)
+	}
+	return nil
 }
 
 // editFields returns the field paths of the request that makes a single edit of the given kind.
