@@ -1,5 +1,5 @@
-// Command lianabench compares Liana with Redis and PostgreSQL by running the same operations
-// against each on one machine. It starts its own servers on 127.0.0.1 and stops them on exit.
+// Command lianabench compares Liana with Valkey, Redis and PostgreSQL by running the same
+// operations against each on one machine. It starts its own servers on 127.0.0.1 and stops them on exit.
 //
 // The subcommands are defined in internal/scenario. See README.md for the method, and docs/benchmarks.md for the
 // results.

@@ -139,14 +139,26 @@ func (c *caller) executeExample(ctx context.Context, s target.ExampleSession) er
 		c.recordChange(op.Edge)
 		return nil
 
-	case workload.AuthorTotal:
-		_, err := s.AuthorTotal(ctx, op.Edge.Src)
-		return err
-
 	default:
-		_, err := s.Ranking(ctx)
-		return err
+		return readStatistics(ctx, s, op)
 	}
+}
+
+// readStatistics executes an AuthorTotal or a Ranking. With periods, the former includes the author's views, and
+// half of the users read the ranking by views.
+func readStatistics(ctx context.Context, s target.ExampleSession, op *workload.Op) (err error) {
+	periods, hasPeriods := s.(target.PeriodsSession)
+	switch {
+	case op.Kind == workload.AuthorTotal && hasPeriods:
+		_, _, err = periods.AuthorSums(ctx, op.Edge.Src)
+	case op.Kind == workload.AuthorTotal:
+		_, err = s.AuthorTotal(ctx, op.Edge.Src)
+	case hasPeriods && op.User%2 == 0:
+		_, err = periods.MostViewed(ctx)
+	default:
+		_, err = s.Ranking(ctx)
+	}
+	return err
 }
 
 // recordChange records that the current operation has changed e.

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
@@ -37,11 +35,7 @@ func (h *Harness) PrepareCluster(ctx context.Context, nodes int, o target.LianaO
 		return "", err
 	}
 
-	// Another run may have saved the same store meanwhile.
-	if err := os.Rename(dir, store); err != nil && !errors.Is(err, fs.ErrExist) {
-		return "", err
-	}
-	return store, nil
+	return store, saveStore(dir, store)
 }
 
 // CloneCluster returns a copy of a directory from PrepareCluster. A cold copy shares no files with other copies,

@@ -1,7 +1,6 @@
 package harness
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,8 +45,16 @@ type Entry struct {
 	callRates []float64
 	serverCPU []float64 // microseconds per call in each round
 	clientCPU []float64
+	p999      []float64
+	java      *javaPool     // makes the measured calls of a "+java" system
 	events    report.Events // sums over the rounds
 	issued    int64         // all calls so far, including unmeasured ones
+}
+
+// A Turn is the request of a process for the next step of a comparison that spans several processes.
+type Turn struct {
+	Alone  bool  `json:"alone"`  // the other processes must wait during the step
+	Issued int64 `json:"issued"` // the calls that the process has sent so far
 }
 
 // idleTimeout limits the wait for a system's background work before the next measurement.
@@ -69,6 +76,9 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 				// An error here does not affect the results.
 				_ = e.Pool.Close()
 			}
+			if e.java != nil {
+				e.java.driver.Close()
+			}
 		}
 	}()
 
@@ -82,6 +92,9 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 		}
 	}
 
+	if _, err := h.awaitTurn(c, true); err != nil {
+		return err
+	}
 	for _, e := range c.Entries {
 		if err := h.warmUp(ctx, c, e); err != nil {
 			return fmt.Errorf("%s, %s: %w", c.Name, e.Label, err)
@@ -92,6 +105,9 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 		if err := h.equalize(ctx, c, round); err != nil {
 			return err
 		}
+		if _, err := h.awaitTurn(c, true); err != nil {
+			return err
+		}
 		for _, e := range c.Entries {
 			if err := h.runRound(ctx, c, e, round); err != nil {
 				return fmt.Errorf("%s, %s: %w", c.Name, e.Label, err)
@@ -99,10 +115,11 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 		}
 	}
 
-	result := c.result()
-	h.Report.Loads = append(h.Report.Loads, result)
-	h.addWarnings(&result)
+	h.AddComparison(c.result())
 
+	if _, err := h.awaitTurn(c, false); err != nil {
+		return err
+	}
 	for _, e := range c.Entries {
 		if slices.Contains([]string{"example", "app", "counters"}, e.Mix.Name) {
 			if err := e.Verify(ctx); err != nil {
@@ -111,6 +128,18 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 		}
 	}
 	return nil
+}
+
+// awaitTurn ends a step of the comparison, and waits until the next one may start. If that step measures something,
+// no other process may run during it. awaitTurn returns the highest number of calls that any system has received.
+func (h *Harness) awaitTurn(c *Comparison, measures bool) (most int64, _ error) {
+	for _, e := range c.Entries {
+		most = max(most, e.issued)
+	}
+	if h.Turns == nil {
+		return most, nil
+	}
+	return h.Turns(Turn{Alone: measures, Issued: most})
 }
 
 // warmUp fills the caches of a system that has initial data, and tunes its client.
@@ -131,6 +160,10 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 		defer func() { err = errors.Join(err, stop()) }()
 	}
 
+	if target.HasOption(e.Label, "java") {
+		return h.startJava(ctx, e)
+	}
+
 	trial := min(c.Load.Duration/10, time.Second)
 	hasData := e.Mix.Graph != nil
 	if hasData && c.Load.Warmup > 0 { // Without a warm-up, the first round measures a start.
@@ -144,7 +177,11 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 
 // equalize implements Comparison.Equalize.
 func (h *Harness) equalize(ctx context.Context, c *Comparison, round int) error {
-	most := slices.MaxFunc(c.Entries, func(a, b *Entry) int { return cmp.Compare(a.issued, b.issued) }).issued
+	most, err := h.awaitTurn(c, false)
+	if err != nil {
+		return err
+	}
+
 	for _, e := range c.Entries {
 		if !c.Equalize || e.issued == most {
 			continue
@@ -207,9 +244,7 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	stop := h.Progress.Track(label, &live, 0)
 	finishProfile := h.profileRound(ctx, c, e, round)
 	before := measure.UsageOf(e.System.PIDs()...).CPU
-	clientBefore := measure.SelfCPU()
-	r, err := measure.Run(ctx, load, e.Pool.Workers)
-	client := measure.SelfCPU() - clientBefore
+	r, client, err := e.run(ctx, load)
 	stop()
 	if err := errors.Join(err, stopEvicting(), finishProfile()); err != nil {
 		return err
@@ -223,6 +258,7 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	server := perCall(measure.UsageOf(e.System.PIDs()...).CPU - before)
 	e.serverCPU = append(e.serverCPU, server)
 	e.clientCPU = append(e.clientCPU, perCall(client))
+	e.p999 = append(e.p999, measure.Micros(r.All(), 99.9))
 	e.rates = append(e.rates, r.Rate())
 	e.callRates = append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())
 	e.issued += r.Issued
@@ -240,32 +276,46 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	return nil
 }
 
-func (c *Comparison) result() report.Comparison {
-	out := report.Comparison{Name: c.Name, Description: c.Description, Unit: c.Unit, Rounds: c.Rounds}
-	for i, a := range c.Entries {
-		for _, b := range c.Entries[i+1:] {
-			out.Ratios = append(out.Ratios, report.Ratio{
-				Name:      a.Label + " / " + b.Label,
-				Rate:      measure.RatioOf(a.rates, b.rates),
-				ServerCPU: measure.RatioOf(a.serverCPU, b.serverCPU),
-			})
-		}
+// run applies a load, and also returns the client's CPU time.
+func (e *Entry) run(ctx context.Context, load measure.Load) (*measure.Result, time.Duration, error) {
+	if e.java != nil {
+		return e.java.run(load)
 	}
 
+	before := measure.SelfCPU()
+	r, err := measure.Run(ctx, load, e.Pool.Workers)
+	return r, measure.SelfCPU() - before, err
+}
+
+// AddComparison adds a comparison to the report, with its ratios and warnings. A process that takes turns leaves
+// those to the one that has all cells.
+func (h *Harness) AddComparison(c report.Comparison) {
+	if h.Turns == nil {
+		c.SetRatios()
+		h.addWarnings(&c)
+	}
+	h.Report.Loads = append(h.Report.Loads, c)
+}
+
+func (c *Comparison) result() report.Comparison {
+	out := report.Comparison{Name: c.Name, Description: c.Description, Unit: c.Unit, Rounds: c.Rounds}
 	for _, e := range c.Entries {
 		cell := report.Cell{
-			Label:         e.Label,
-			Target:        e.System.Name(),
-			PerRound:      e.rates,
-			Rate:          measure.SpreadOf(e.rates),
-			CallRate:      measure.SpreadOf(e.callRates).Median,
-			ServerCPU:     measure.SpreadOf(e.serverCPU),
-			ClientCPU:     measure.SpreadOf(e.clientCPU),
-			PositiveShare: e.Pool.positiveShare(),
-			PeakResident:  e.System.PeakMemory(),
-			Calls:         e.total.Calls,
-			Errors:        e.total.Errors,
-			Missed:        e.total.Missed,
+			Label:             e.Label,
+			Target:            e.System.Name(),
+			PerRound:          e.rates,
+			Rate:              measure.SpreadOf(e.rates),
+			CallRate:          measure.SpreadOf(e.callRates).Median,
+			ServerCPU:         measure.SpreadOf(e.serverCPU),
+			ClientCPU:         measure.SpreadOf(e.clientCPU),
+			ServerCPUPerRound: e.serverCPU,
+			ClientCPUPerRound: e.clientCPU,
+			P999PerRound:      e.p999,
+			PositiveShare:     e.Pool.positiveShare(),
+			PeakResident:      e.System.PeakMemory(),
+			Calls:             e.total.Calls,
+			Errors:            e.total.Errors,
+			Missed:            e.total.Missed,
 		}
 		cell.Events.Add(e.events, 1/float64(max(e.total.Issued, 1)))
 		if e.total.FirstError != nil {

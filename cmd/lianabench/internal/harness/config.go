@@ -19,6 +19,10 @@ import (
 // defaultMemoryMiB is the default of --memory-mib, unless a scenario sets another before AddFlags.
 const defaultMemoryMiB = 1024
 
+// BaselineUsage describes the flag --baseline.
+const BaselineUsage = "directory with the lianad, liana and lianabench of +baseline, from the make target " +
+	"build-baseline"
+
 // Config holds the flags that all commands share.
 type Config struct {
 	Targets    []string
@@ -33,6 +37,8 @@ type Config struct {
 	ProfileDir string // receives CPU profiles; empty to take none
 	// HiddenUsers is the number of users that are hidden on each Liana system that the Harness starts.
 	HiddenUsers int
+	// JavaWarmupCalls is the number of operations that a JVM executes before its first round.
+	JavaWarmupCalls int64
 	target.Options
 
 	ids workload.IDs // the parsed form of IDs
@@ -45,7 +51,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	if targets != nil {
 		f.StringSliceVar(&c.Targets, "targets", targets,
 			"systems to measure: "+strings.Join(target.Names(), ", "))
-		f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad and liana binaries of +baseline targets")
+		f.StringVar(&c.Baseline, "baseline", "", BaselineUsage)
 	}
 
 	f.StringVar(&c.IDs, "ids", "scattered",
@@ -142,14 +148,18 @@ func (c *Config) checkTarget(name string) error {
 	if !slices.Contains(target.Names(), parts[0]) {
 		return fmt.Errorf("--targets: unknown system %q (allowed: %v)", parts[0], target.Names())
 	}
-	allowed := []string{"cold", "evicted", "empty", "unaged"}
+	allowed := []string{"cold", "evicted", "empty", "unaged", "periods"}
 	if strings.HasPrefix(name, "liana") {
-		allowed = append(allowed, "baseline", "unhidden", "tls", "linearizable", "periods")
+		allowed = append(allowed, "baseline", "unhidden", "tls", "linearizable", "java")
 	}
 	for _, option := range parts[1:] {
 		if !slices.Contains(allowed, option) {
 			return fmt.Errorf("--targets: unknown option %q in %q (allowed: %v)", option, name, allowed)
 		}
+	}
+	if target.HasOption(name, "java") && !target.SupportsJava(name) {
+		return fmt.Errorf("--targets: %q: +java needs integer IDs and the client's default settings, "+
+			"and excludes +tls, +linearizable and +periods", name)
 	}
 	if target.HasOption(name, "baseline") && c.Baseline == "" {
 		return fmt.Errorf("--targets: %q needs --baseline, the directory of the other build", name)

@@ -36,6 +36,10 @@ type Harness struct {
 	Progress    *Progress
 	Report      report.Report
 	systems     map[string]*report.System
+
+	// Turns is set if other processes run the other systems of each comparison. It waits until the step may start,
+	// and returns the highest Turn.Issued of all processes.
+	Turns func(Turn) (int64, error)
 }
 
 // System is a running system under test.

@@ -136,7 +136,15 @@ func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (str
 		return "", err
 	}
 	defer delete(h.systems, s.Name())
-	return store, errors.Join(os.Rename(filepath.Join(s.Dir, "data"), store), h.Stop(s))
+	return store, errors.Join(saveStore(filepath.Join(s.Dir, "data"), store), h.Stop(s))
+}
+
+// saveStore moves a directory to the path from findStore, unless another process has saved the same store meanwhile.
+func saveStore(dir, store string) error {
+	if err := os.Rename(dir, store); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return nil
 }
 
 // findStore returns the path of a saved store, and whether it exists. If not, it creates the parent directory.

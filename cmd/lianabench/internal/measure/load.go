@@ -75,17 +75,19 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 		r.schedule.poisson = l.Poisson
 	}
 
-	parts := make([]*Result, len(workers))
+	parts := make([]workerResult, len(workers))
 	var wg sync.WaitGroup
 	for i, w := range workers {
-		parts[i] = newResult()
-		wg.Go(func() { r.runWorker(ctx, w, parts[i]) })
+		wg.Go(func() { r.runWorker(ctx, w, &parts[i]) })
 	}
 	wg.Wait()
 
-	total := newResult()
+	total := NewResult()
 	for _, p := range parts {
-		total.Merge(p)
+		total.Merge(&p.Result)
+		for _, s := range p.samples {
+			total.Record(s.Outcome, s.latency)
+		}
 	}
 	total.Elapsed = r.elapsed()
 	if r.schedule != nil {
@@ -102,6 +104,18 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 		return total, fmt.Errorf("calls are still running %v after the load ended: %w", drainTimeout, ctx.Err())
 	}
 	return total, nil
+}
+
+// A workerResult lists the measured operations of one worker, and counts the others. Histograms of its own would
+// not fit the CPU's cache, and merging them would count as the client's work.
+type workerResult struct {
+	Result
+	samples []sample
+}
+
+type sample struct {
+	Outcome
+	latency time.Duration
 }
 
 // run is the state that the workers of a load share.
@@ -123,7 +137,7 @@ func (r *run) elapsed() time.Duration {
 	return r.load.Duration
 }
 
-func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
+func (r *run) runWorker(ctx context.Context, w Worker, out *workerResult) {
 	for ctx.Err() == nil {
 		w.Prepare()
 		due, ok := r.next(ctx)
@@ -145,7 +159,7 @@ func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 				r.cancel()
 			}
 		case now.After(r.start) && !due.Before(r.start) && now.Before(r.end.Add(r.grace())):
-			out.record(outcome, now.Sub(due))
+			out.samples = append(out.samples, sample{outcome, now.Sub(due)})
 			if r.load.Progress != nil {
 				r.load.Progress.Add(int64(outcome.Units))
 			}

@@ -29,7 +29,8 @@ type Result struct {
 	Kinds map[int]*hdrhistogram.Histogram
 }
 
-func newResult() *Result { return &Result{Kinds: map[int]*hdrhistogram.Histogram{}} }
+// NewResult returns a Result without operations.
+func NewResult() *Result { return &Result{Kinds: map[int]*hdrhistogram.Histogram{}} }
 
 // NewHistogram returns an empty histogram of latencies in nanoseconds.
 func NewHistogram() *hdrhistogram.Histogram {
@@ -41,7 +42,8 @@ func RecordLatency(h *hdrhistogram.Histogram, d time.Duration) {
 	_ = h.RecordValue(min(max(int64(d), latencyMin), latencyMax))
 }
 
-func (r *Result) record(o Outcome, d time.Duration) {
+// Record adds a measured operation that has succeeded.
+func (r *Result) Record(o Outcome, d time.Duration) {
 	h := r.Kinds[o.Kind]
 	if h == nil {
 		h = NewHistogram()

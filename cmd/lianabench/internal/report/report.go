@@ -56,6 +56,24 @@ type Ratio struct {
 	Name      string         `json:"name"`
 	Rate      measure.Spread `json:"rate"`
 	ServerCPU measure.Spread `json:"server_cpu_per_call"`
+	ClientCPU measure.Spread `json:"client_cpu_per_call"`
+	P999      measure.Spread `json:"p99_9"`
+}
+
+// SetRatios computes Ratios from the rounds of the cells.
+func (c *Comparison) SetRatios() {
+	c.Ratios = nil
+	for i, a := range c.Cells {
+		for _, b := range c.Cells[i+1:] {
+			c.Ratios = append(c.Ratios, Ratio{
+				Name:      a.Label + " / " + b.Label,
+				Rate:      measure.RatioOf(a.PerRound, b.PerRound),
+				ServerCPU: measure.RatioOf(a.ServerCPUPerRound, b.ServerCPUPerRound),
+				ClientCPU: measure.RatioOf(a.ClientCPUPerRound, b.ClientCPUPerRound),
+				P999:      measure.RatioOf(a.P999PerRound, b.P999PerRound),
+			})
+		}
+	}
 }
 
 // Cell holds the results of one system in a Comparison.
@@ -73,6 +91,10 @@ type Cell struct {
 	// and includes the background work that follows a round.
 	ServerCPU measure.Spread `json:"server_cpu_us"`
 	ClientCPU measure.Spread `json:"client_cpu_us"`
+	// These fields hold the CPU times and the 99.9th percentile of the latency in each round.
+	ServerCPUPerRound []float64 `json:"server_cpu_us_per_round"`
+	ClientCPUPerRound []float64 `json:"client_cpu_us_per_round"`
+	P999PerRound      []float64 `json:"p99_9_us_per_round"`
 	// Events holds the means per call over all rounds and the background work that follows them.
 	Events Events `json:"events_per_call"`
 	// PositiveShare is the fraction of lookups and writes that found or changed an edge. It is

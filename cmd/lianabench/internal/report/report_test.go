@@ -97,3 +97,19 @@ func TestNumberFormatting(t *testing.T) {
 		}
 	}
 }
+
+func TestRatiosPairTheRounds(t *testing.T) {
+	c := Comparison{Cells: []Cell{{Label: "a"}, {Label: "b"}}}
+	a, b := &c.Cells[0], &c.Cells[1]
+	a.PerRound, b.PerRound = []float64{2, 20}, []float64{1, 10}
+	a.ServerCPUPerRound, b.ServerCPUPerRound = []float64{3, 30}, []float64{1, 10}
+	a.ClientCPUPerRound, b.ClientCPUPerRound = []float64{4, 40}, []float64{1, 10}
+	a.P999PerRound, b.P999PerRound = []float64{5, 50}, []float64{1, 10}
+	c.SetRatios()
+
+	always := func(v float64) measure.Spread { return measure.Spread{Median: v, Min: v, Max: v} }
+	want := Ratio{Name: "a / b", Rate: always(2), ServerCPU: always(3), ClientCPU: always(4), P999: always(5)}
+	if len(c.Ratios) != 1 || c.Ratios[0] != want {
+		t.Errorf("got %+v, want %+v", c.Ratios, want)
+	}
+}

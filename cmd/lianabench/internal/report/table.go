@@ -84,9 +84,12 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 
 	rows = nil
 	for _, r := range c.Ratios {
-		rows = append(rows, fmt.Sprintf("  %s\t%s\t%s", r.Name, formatSpread(r.Rate), formatSpread(r.ServerCPU)))
+		rows = append(rows, strings.Join([]string{
+			"  " + r.Name, formatSpread(r.Rate), formatSpread(r.ServerCPU), formatSpread(r.ClientCPU),
+			formatSpread(r.P999),
+		}, "\t"))
 	}
-	t.writeTable("  ratios within each round", "  systems\tthroughput\tserver CPU per call", rows)
+	t.writeTable("  ratios within each round", "  systems\tthroughput\tserver CPU\tclient CPU\tp99.9", rows)
 
 	rows = nil
 	for i := range c.Cells {

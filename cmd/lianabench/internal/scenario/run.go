@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -38,6 +39,8 @@ type runConfig struct {
 	count      int64
 	rate       float64
 	poisson    bool
+	drive      string   // the target of which this process is the driver, if any
+	allTargets []string // includes those of the other drivers
 }
 
 func newRunCommand() *cobra.Command {
@@ -76,6 +79,7 @@ Targets:
   postgres-replicated  the same with two standbys, one of which must confirm each commit
   mysql                MySQL with InnoDB and synchronous commits
   mysql-direct         the same with O_DIRECT, which bypasses the file cache
+  valkey-fsync         Valkey with appendfsync always
   redis-fsync          Redis with appendfsync always
   redis                Redis without persistence
   redis-bitmap         the same with one bitmap per note (requires --ids dense)
@@ -85,7 +89,8 @@ Suffixes of a target:
   +evicted   its files are dropped from the file cache before each round
   +empty     it does not get the likes of --likes and --age
   +unaged    it does not get the likes of --age
-  +baseline  it runs the build of Liana in --baseline
+  +baseline  it runs the server and the client of the build in --baseline
+  +java      the Java client makes the calls of the example
   +unhidden  it has no hidden users
   +periods   the example also keeps daily views, their ranking and authors' views
   +tls       Liana uses TLS for clients and between nodes, and an API key
@@ -137,6 +142,10 @@ func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f.Float64Var(&c.rate, "rate", 0,
 		"fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
 	f.BoolVar(&c.poisson, "poisson", false, "with --rate, start calls at random times instead of at equal intervals")
+	f.Int64Var(&c.JavaWarmupCalls, "java-warmup-calls", 200_000,
+		"unmeasured calls of a +java target, during which the JVM compiles its code")
+	f.StringVar(&c.drive, "drive", "", "run one target for a parent process")
+	f.Lookup("drive").Hidden = true
 }
 
 func (c *runConfig) check() error {
@@ -194,6 +203,10 @@ func (c *runConfig) checkMix(mix string) error {
 		return errors.New("--targets: +empty needs --mix write, batch, churn or likers")
 	case mix == "counters" && c.Liana.Addr != "":
 		return errors.New("--liana-addr: the counters mix needs a server that the benchmark starts")
+	case strings.Contains(targets, "+baseline") && c.Liana.Addr != "":
+		return errors.New("--liana-addr: +baseline needs a server that the benchmark starts")
+	case strings.Contains(targets, "+java") && c.rate > 0:
+		return errors.New("--rate: +java supports only a closed loop")
 	case mix == "example" && len(c.mixes) > 1:
 		return errors.New("--mix: example has its own schema, so run it alone")
 	}
@@ -229,6 +242,16 @@ func (c *runConfig) setDefaultSizes() {
 // run starts and preloads the systems, and compares them under the selected workload.
 func (c *runConfig) run(ctx context.Context, h *harness.Harness) error {
 	c.setDefaultSizes()
+
+	c.allTargets = c.Targets
+	if c.drive != "" {
+		c.becomeDriver(h)
+	} else if strings.Contains(strings.Join(c.Targets, ","), "+baseline") {
+		return c.runDrivers(ctx, h)
+	}
+
+	// The benchmark's heap is smaller than an application's, so by default it would collect garbage too often.
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 
 	// A node starts its first scrub after ten minutes. That would slow down the rounds of all
 	// systems, and its whole cost would be charged to the calls of a few seconds.
@@ -291,7 +314,7 @@ func (c *runConfig) runMix(ctx context.Context, h *harness.Harness, index int, s
 			Cold:      target.HasOption(name, "cold"),
 			Evicted:   target.HasOption(name, "evicted"),
 			Callers:   cmp.Or(c.mixCallers[mix.Name], c.callers),
-			Salt:      uint64(index * len(c.Targets)),
+			Salt:      uint64(index * len(c.allTargets)),
 		}
 		if mix.Name == "batch" {
 			e.BatchSize = 1000
@@ -339,13 +362,16 @@ func (c *runConfig) start(
 	// A warm system needs files of its own if a cold one would drop the shared ones from the file cache.
 	isCold := func(name string) bool { return target.HasOption(name, "cold") || target.HasOption(name, "evicted") }
 	cold := isCold(name)
-	evicted := slices.ContainsFunc(c.Targets, func(other string) bool {
+	evicted := slices.ContainsFunc(c.allTargets, func(other string) bool {
 		return isCold(other) && target.StoreKind(other) == target.StoreKind(name)
 	})
 
 	d := datasetOf(mix)
 	if !target.HasOption(name, "unaged") {
 		d.Age = c.age
+	}
+	if target.HasOption(name, "periods") { // The initial views belong to the day of the load.
+		d.Name += time.Now().UTC().Format("-" + time.DateOnly)
 	}
 
 	s, err := h.StartLoaded(ctx, name, d, cold || !evicted)

@@ -1,17 +1,11 @@
 package scenario
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,7 +51,7 @@ Layouts:
   divided-N   N storage nodes with N/3 shards and no read replicas
 
 Suffixes of a layout:
-  +baseline  it runs the lianad in --baseline
+  +baseline  it runs the server and the client in --baseline
   +small     it has the small store, and is compared with alone+small
   +tenth     each node keeps copies of the counts of a tenth of the active notes
 
@@ -87,7 +81,7 @@ func newScaleOutCommand() *cobra.Command {
 	f.StringVar(&c.mix, "mix", "app", "workload mix: app, example or write")
 	f.StringVar(&c.store, "store", "small", "initial data: small, medium or beyond-memory")
 	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
-	f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad binary of +baseline layouts")
+	f.StringVar(&c.Baseline, "baseline", "", harness.BaselineUsage)
 	f.IntVar(&c.slowdown, "slowdown", 12, "number of servers that share a core, and the factor that slows their clocks")
 	f.IntVar(&c.callers, "callers", 128, "concurrent callers per serving node")
 	f.IntVar(&c.warmupCalls, "warmup-calls", 20_000, "warm-up calls per serving node, at most one per active user")
@@ -145,7 +139,7 @@ func (c *scaleOutConfig) alternate(ctx context.Context, h *harness.Harness) erro
 	var drivers []*driverProcess
 	for _, name := range c.layouts {
 		h.Progress.Logf("starting and warming %s", name)
-		d, err := startDriver(ctx, name, cmp.Or(c.StoreDir, h.Dir))
+		d, err := startDriver(ctx, h, name, "-q")
 		if err != nil {
 			return err
 		}
@@ -163,7 +157,7 @@ func (c *scaleOutConfig) alternate(ctx context.Context, h *harness.Harness) erro
 			if err := d.takeTurn(&rate); err != nil {
 				return err
 			}
-			h.Progress.Logf("%s · round %d/%d: %s calls/s", d.layout, round+1, c.rounds, report.Number(rate))
+			h.Progress.Logf("%s · round %d/%d: %s calls/s", d.name, round+1, c.rounds, report.Number(rate))
 		}
 	}
 
@@ -219,52 +213,11 @@ func compareLayouts(h *harness.Harness) error {
 	return errors.Join(errs...)
 }
 
-// A driverProcess is a child process that runs one layout. Each layout needs its own, because the clock of its
-// clients must stop with that of its servers.
-//
-// A byte on the driver's input starts a turn, and a JSON value on its output ends it. The first turn starts and
-// warms the layout. Each round is a turn that returns its rate. The last turn cleans up, and returns a report.
-type driverProcess struct {
-	layout string
-	cmd    *exec.Cmd
-	in     io.WriteCloser
-	out    *json.Decoder
-}
-
-func startDriver(ctx context.Context, layout, storeDir string) (*driverProcess, error) {
-	args := slices.Concat(os.Args[1:], []string{"--drive", layout, "--store-dir", storeDir, "-o", "json", "-q",
-		"--result-file", ""})
-	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
-	cmd.Args[0] = os.Args[0]
-	cmd.Stderr = os.Stderr
-
-	// A second signal would end the driver before it has cleaned up, so Ctrl-C must not reach it directly.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	return &driverProcess{layout: layout, cmd: cmd, in: in, out: json.NewDecoder(out)}, cmd.Start()
-}
-
+// takeTurn lets the driver of a layout take a turn. The first turn starts and warms the layout. Each round is a turn
+// that returns its rate. The last turn cleans up, and returns a report.
 func (d *driverProcess) takeTurn(result any) error {
-	if _, err := d.in.Write([]byte{'\n'}); err != nil {
-		return fmt.Errorf("start a turn of %s: %w", d.layout, err)
+	if err := d.startTurn(0); err != nil {
+		return err
 	}
-	if err := d.out.Decode(result); err != nil {
-		return fmt.Errorf("the driver of %s has failed: %w", d.layout, err)
-	}
-	return nil
-}
-
-// stop waits until the driver has cleaned up. The driver prints its own errors.
-func (d *driverProcess) stop() {
-	_ = d.in.Close()
-	_ = d.cmd.Wait()
+	return d.awaitResult(result)
 }

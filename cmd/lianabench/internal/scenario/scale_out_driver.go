@@ -39,7 +39,7 @@ type driver struct {
 func (c *scaleOutConfig) runDriver(ctx context.Context, h *harness.Harness) (err error) {
 	// The driver must survive the death of its parent to clean up.
 	signal.Ignore(syscall.SIGPIPE)
-	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
+	if _, err := awaitTurn(); err != nil {
 		return err
 	}
 	if err := h.ConfigureLiana(c.settingsOf(c.drive)); err != nil {
@@ -112,8 +112,14 @@ func (d *driver) start(ctx context.Context) error {
 		return err
 	}
 
+	// Each build writes its own store, because the baseline may be unable to open a newer one.
+	dataset := datasetOf(data)
+	if target.HasOption(d.config.drive, "baseline") {
+		dataset.Name += "+baseline"
+	}
+
 	o := d.layout.options
-	store, err := d.harness.PrepareCluster(ctx, d.layout.nodes, o, datasetOf(data))
+	store, err := d.harness.PrepareCluster(ctx, d.layout.nodes, o, dataset)
 	if err != nil {
 		return err
 	}
@@ -222,11 +228,8 @@ func (d *driver) endTurn(rate float64) error {
 	if err := d.group.Freeze(); err != nil {
 		return err
 	}
-	if _, err := fmt.Fprintln(os.Stdout, rate); err != nil {
+	if _, err := endTurn(rate); err != nil {
 		return err
-	}
-	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
-		return fmt.Errorf("the run has ended early: %w", err)
 	}
 	return d.group.Run(d.config.slowdown)
 }

@@ -18,6 +18,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if os.Getenv(actAsProgram) != "" {
+		os.Exit(runAsProgram())
+	}
 	goleak.VerifyTestMain(m)
 }
 
@@ -119,6 +122,8 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		{"run", "--mix", "feed", "--batch", "10"}, {"run", "extra"},
 		{"run", "--mix", "example", "--targets", "mysql"}, {"run", "--mix", "example,write", "--likes", "5000"},
 		{"run", "--mix", "counters", "--targets", "postgres"},
+		{"run", "--targets", "liana+java"}, {"run", "--mix", "example", "--targets", "liana+java+tls"},
+		{"run", "--mix", "example", "--targets", "liana+java", "--rate", "10"},
 		{"capacity", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()

@@ -208,6 +208,11 @@ func (r *redisServer) Load(ctx context.Context, d Data) error {
 		}
 	}
 
+	if r.mode.periods {
+		if err := queueRedisViews(ctx, c, d.Example); err != nil {
+			return err
+		}
+	}
 	if d.Example != nil {
 		return loadRedisExample(ctx, c, d.Example)
 	}

@@ -27,41 +27,95 @@ type ExampleSession interface {
 	Ranking(ctx context.Context) ([]RankedNote, error)
 }
 
-// RankedNote is an entry of the ranking.
-type RankedNote struct {
-	ID    uint64
-	Likes int64
+// PeriodsSession is the ExampleSession of a server with the option "+periods", which stores all that the example
+// does. Its CountView also maintains the note's views of the day, the author's views and the weekly ranking.
+type PeriodsSession interface {
+	ExampleSession
+	// AuthorSums returns the likes and the views of all notes of an author. They may lag behind the writes.
+	AuthorSums(ctx context.Context, author uint64) (likes, views int64, err error)
+	// MostViewed is like Ranking for the views of the last rankedDays days.
+	MostViewed(ctx context.Context) ([]RankedNote, error)
+	// RecentViews returns the sum of a note's daily views in the last rankedDays days.
+	RecentViews(ctx context.Context, note uint64) (int64, error)
 }
 
-// VerifyAggregates compares the ranking and the highest totals of authors with a model. Those authors receive most
-// of the writes.
-func VerifyAggregates(ctx context.Context, s ExampleSession, model *workload.Model) error {
-	const verifiedAuthors = 200
+// rankedDays is the window of the ranking by views. The initial views count for the day of the load.
+const rankedDays = 7
 
-	ranking, err := s.Ranking(ctx)
+// RankedNote is an entry of a ranking.
+type RankedNote struct {
+	ID    uint64
+	Count int64
+}
+
+// verifiedTop is the number of authors and notes whose sums are checked. Those with the highest sums receive most of
+// the writes.
+const verifiedTop = 200
+
+// VerifyAggregates compares the rankings and the highest sums with a model.
+func VerifyAggregates(ctx context.Context, s ExampleSession, model *workload.Model) error {
+	if err := verifyRanking(ctx, s.Ranking, model.RecentLikes()); err != nil {
+		return fmt.Errorf("the ranking by likes: %w", err)
+	}
+	if err := verifySums(ctx, s.AuthorTotal, model.AuthorTotals()); err != nil {
+		return fmt.Errorf("the likes of authors: %w", err)
+	}
+
+	if periods, ok := s.(PeriodsSession); ok {
+		return verifyViews(ctx, periods, model)
+	}
+	return nil
+}
+
+func verifyViews(ctx context.Context, s PeriodsSession, model *workload.Model) error {
+	views := model.Views()
+	if err := verifyRanking(ctx, s.MostViewed, views); err != nil {
+		return fmt.Errorf("the ranking by views: %w", err)
+	}
+	if err := verifySums(ctx, s.RecentViews, views); err != nil {
+		return fmt.Errorf("the daily views of notes: %w", err)
+	}
+
+	authorViews := func(ctx context.Context, author uint64) (int64, error) {
+		_, views, err := s.AuthorSums(ctx, author)
+		return views, err
+	}
+	if err := verifySums(ctx, authorViews, model.AuthorViews()); err != nil {
+		return fmt.Errorf("the views of authors: %w", err)
+	}
+	return nil
+}
+
+// verifyRanking checks that read returns the notes with the highest counts.
+func verifyRanking(
+	ctx context.Context, read func(context.Context) ([]RankedNote, error), counts map[uint64]int64,
+) error {
+	ranking, err := read(ctx)
 	if err != nil {
 		return err
 	}
-	recent := model.RecentLikes()
-	want := topKeys(recent, workload.RankingSize)
+	want := topKeys(counts, workload.RankingSize)
 	if len(ranking) != len(want) {
-		return fmt.Errorf("the ranking has %d notes, want %d", len(ranking), len(want))
+		return fmt.Errorf("got %d notes, want %d", len(ranking), len(want))
 	}
 
 	for i, got := range ranking {
-		if got.Likes != recent[got.ID] || got.Likes != recent[want[i]] || slices.Contains(ranking[:i], got) {
-			return fmt.Errorf("rank %d is %+v, want note %d with %d likes or a tie", i+1, got, want[i], recent[want[i]])
+		if got.Count != counts[got.ID] || got.Count != counts[want[i]] || slices.Contains(ranking[:i], got) {
+			return fmt.Errorf("rank %d is %+v, want note %d with %d or a tie", i+1, got, want[i], counts[want[i]])
 		}
 	}
+	return nil
+}
 
-	totals := model.AuthorTotals()
-	for _, author := range topKeys(totals, verifiedAuthors) {
-		got, err := s.AuthorTotal(ctx, author)
+// verifySums checks that read returns the highest sums.
+func verifySums(ctx context.Context, read func(context.Context, uint64) (int64, error), sums map[uint64]int64) error {
+	for _, id := range topKeys(sums, verifiedTop) {
+		got, err := read(ctx, id)
 		if err != nil {
 			return err
 		}
-		if got != totals[author] {
-			return fmt.Errorf("author %d has %d likes, want %d", author, got, totals[author])
+		if got != sums[id] {
+			return fmt.Errorf("ID %d has %d, want %d", id, got, sums[id])
 		}
 	}
 	return nil

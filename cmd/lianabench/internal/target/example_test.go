@@ -33,15 +33,19 @@ func TestExampleSchemaMatchesTheExample(t *testing.T) {
 func TestExampleConforms(t *testing.T) {
 	testenv.Integration(t)
 	t.Run("liana", func(t *testing.T) {
-		testExample(t, "liana+tls", LianaOptions{Binary: testenv.Binary(t, "lianad")})
+		o := LianaOptions{Binary: testenv.Binary(t, "lianad")}
+		testExample(t, "liana+tls", o)
+		testExample(t, "liana-uuid+periods", o)
 	})
 	t.Run("postgres", func(t *testing.T) {
 		testenv.Program(t, "pg_basebackup")
 		testExample(t, "postgres", LianaOptions{})
+		testExample(t, "postgres+periods", LianaOptions{})
 	})
 	t.Run("redis", func(t *testing.T) {
 		testenv.Program(t, "redis-server")
 		testExample(t, "redis-fsync", LianaOptions{})
+		testExample(t, "redis-fsync+periods", LianaOptions{})
 	})
 }
 
@@ -72,7 +76,13 @@ func testExample(t *testing.T, name string, o LianaOptions) {
 		return VerifyAggregates(ctx, s, model)
 	})
 	if err != nil {
-		t.Error(err)
+		t.Errorf("%s: %v", name, err)
+	}
+
+	// Only a system with periods has sums of views, so only its check can notice a missing view.
+	model.Apply(workload.Change{Dst: topKeys(model.Views(), 1)[0], Kind: workload.FeedAndView})
+	if err := VerifyAggregates(t.Context(), s, model); (err != nil) != HasOption(name, "periods") {
+		t.Errorf("%s: got the error %v after a missing view", name, err)
 	}
 }
 

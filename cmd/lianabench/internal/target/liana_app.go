@@ -32,14 +32,18 @@ func (s *lianaSession) resume(user uint64) (*client.Session, client.Vertex) {
 	return s.client.Session(text), me
 }
 
-func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
+// noteVertices returns the vertices of a page. The next call reuses the slice.
+func (s *lianaSession) noteVertices(ids []uint64) []client.Vertex {
 	s.notes = s.notes[:0]
-	for _, id := range notes {
-		s.notes = append(s.notes, client.V(noteType, s.ids.format(id)))
+	for _, id := range s.texts.format("", s.ids, ids) {
+		s.notes = append(s.notes, client.V(noteType, id))
 	}
+	return s.notes
+}
 
+func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
 	session, me := s.resume(viewer)
-	data, err := session.GetVertices(ctx, s.notes, client.VertexQuery{
+	data, err := session.GetVertices(ctx, s.noteVertices(notes), client.VertexQuery{
 		Counts:      []client.ListKind{client.In(likeType), client.In(favoriteType)},
 		Metrics:     []string{viewsMetric},
 		Viewer:      me,

@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -27,7 +28,7 @@ rankings:
   - {name: most_viewed, metric: views, window: 7d}
 `
 
-// exampleSchema is like periodsSchema, but keeps only the total views of each note, as the other systems do.
+// exampleSchema is like periodsSchema, but keeps only the total views of each note.
 const exampleSchema = `vertices:
   - name: user
     metrics: [{name: likes_received, derived: {sum: like, over: published}}]
@@ -63,10 +64,11 @@ func (s *lianaServer) loadExample(ctx context.Context, m *workload.Mix) error {
 		return err
 	}
 
+	ids := idFormat{s.opts.UUIDs}
 	var increments []client.Increment
 	for id, n := range m.InitialNotes() {
 		if n.Views > 0 {
-			note := vertex(noteType, id)
+			note := ids.vertex(noteType, id)
 			increments = append(increments,
 				client.Increment{Counter: note.Metric(viewsMetric), Delta: n.Views},
 				client.Increment{Counter: note.Metric(clapsMetric), Delta: n.Claps})
@@ -89,7 +91,7 @@ type lianaExample struct {
 	labels []string // indexed by workload.Label
 }
 
-func newLianaExample(s *lianaSession) ExampleSession {
+func newLianaExample(s *lianaSession) *lianaExample {
 	var labels []string
 	for label := range workload.NumLabels {
 		labels = append(labels, label.String())
@@ -106,14 +108,9 @@ func newLianaExample(s *lianaSession) ExampleSession {
 }
 
 func (l *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
-	l.notes = l.notes[:0]
-	for _, id := range notes {
-		l.notes = append(l.notes, vertex(noteType, id))
-	}
-
 	session, me := l.resume(viewer)
 	l.query.Viewer = me
-	data, err := session.GetVertices(ctx, l.notes, l.query)
+	data, err := session.GetVertices(ctx, l.noteVertices(notes), l.query)
 	if err != nil {
 		return err
 	}
@@ -138,13 +135,14 @@ func (l *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, 
 }
 
 func (l *lianaExample) CountView(ctx context.Context, note uint64) (int64, error) {
-	r, err := l.client.IncrBy(ctx, vertex(noteType, note).Metric(viewsMetric), 1)
+	r, err := l.client.IncrBy(ctx, l.ids.vertex(noteType, note).Metric(viewsMetric), 1)
 	return r.Value, err
 }
 
 func (l *lianaExample) ToggleReaction(ctx context.Context, e workload.Edge, label workload.Label) (bool, error) {
 	session, me := l.resume(e.Src)
-	r, err := session.ToggleEdge(ctx, client.E(me, reactionType, vertex(noteType, e.Dst)).WithLabels(label.String()))
+	edge := client.E(me, reactionType, l.ids.vertex(noteType, e.Dst))
+	r, err := session.ToggleEdge(ctx, edge.WithLabels(label.String()))
 	if err != nil {
 		return false, err
 	}
@@ -154,11 +152,15 @@ func (l *lianaExample) ToggleReaction(ctx context.Context, e workload.Edge, labe
 }
 
 func (l *lianaExample) AuthorTotal(ctx context.Context, author uint64) (int64, error) {
-	return l.client.GetCounter(ctx, vertex(userType, author).Metric(totalMetric))
+	return l.client.GetCounter(ctx, l.ids.vertex(userType, author).Metric(totalMetric))
 }
 
 func (l *lianaExample) Ranking(ctx context.Context) ([]RankedNote, error) {
-	ranking, err := l.client.GetRanking(ctx, rankingName, workload.RankingSize)
+	return l.ranking(ctx, rankingName)
+}
+
+func (l *lianaExample) ranking(ctx context.Context, name string) ([]RankedNote, error) {
+	ranking, err := l.client.GetRanking(ctx, name, workload.RankingSize)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +171,29 @@ func (l *lianaExample) Ranking(ctx context.Context) ([]RankedNote, error) {
 		if err != nil {
 			return nil, err
 		}
-		notes[i] = RankedNote{ID: id, Likes: e.Count}
+		notes[i] = RankedNote{ID: id, Count: e.Count}
 	}
 	return notes, nil
+}
+
+// lianaPeriods implements PeriodsSession with the calls of the example's Statistics.
+type lianaPeriods struct{ *lianaExample }
+
+func (l lianaPeriods) AuthorSums(ctx context.Context, author uint64) (likes, views int64, err error) {
+	user := l.ids.vertex(userType, author)
+	sums, err := l.client.GetCounters(ctx, []client.Counter{user.Metric(totalMetric), user.Metric("views_received")})
+	if err != nil {
+		return 0, 0, err
+	}
+	return sums[0].Value, sums[1].Value, nil
+}
+
+func (l lianaPeriods) MostViewed(ctx context.Context) ([]RankedNote, error) {
+	return l.ranking(ctx, "most_viewed")
+}
+
+func (l lianaPeriods) RecentViews(ctx context.Context, note uint64) (int64, error) {
+	window := client.MetricWindow{Metric: viewsMetric, Last: rankedDays * 24 * time.Hour}
+	sum, err := l.client.GetMetricWindow(ctx, l.ids.vertex(noteType, note), window)
+	return sum.Value, err
 }

@@ -5,7 +5,9 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strconv"
+	"strings"
 
+	"github.com/lianadb/liana/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -24,42 +26,49 @@ edges:
 
 // schema returns the schema that the options need, or "" for the default schema.
 func (o *LianaOptions) schema() string {
-	switch {
-	case o.UUIDs:
-		return uuidSchema
-	case o.Periods:
-		return periodsSchema
-	case o.Mix == "example":
-		return exampleSchema
+	if o.Mix != "example" {
+		if o.UUIDs {
+			return uuidSchema
+		}
+		return ""
 	}
-	return ""
+
+	schema := exampleSchema
+	if o.Periods {
+		schema = periodsSchema
+	}
+	if o.UUIDs {
+		// Each vertex type has metrics.
+		return strings.ReplaceAll(schema, "    metrics:", "    ids: string\n    metrics:")
+	}
+	return schema
 }
 
 // idFormat converts between the integer IDs of a workload and those of the API. The zero value
 // keeps them as integers.
 type idFormat struct{ uuids bool }
 
-// format converts id to the string that the API expects. In UUID mode, the string consists of a
-// hash of id followed by id itself.
-func (f idFormat) format(id uint64) string {
+// format converts id to the string that the API expects.
+func (f idFormat) format(id uint64) string { return string(f.append(make([]byte, 0, 36), id)) }
+
+// append appends the text of id. A UUID consists of a hash of id followed by id itself.
+func (f idFormat) append(text []byte, id uint64) []byte {
 	if !f.uuids {
-		return lianav1.FormatID(id)
+		return strconv.AppendUint(text, id, 10)
 	}
+
 	var raw [16]byte
 	binary.BigEndian.PutUint64(raw[:], id*0x9e3779b97f4a7c15)
 	binary.BigEndian.PutUint64(raw[8:], id)
-	text := hex.AppendEncode(make([]byte, 0, 36), raw[:4])
+	text = hex.AppendEncode(text, raw[:4])
 	for _, group := range [][]byte{raw[4:6], raw[6:8], raw[8:10], raw[10:]} {
 		text = hex.AppendEncode(append(text, '-'), group)
 	}
-	return string(text)
+	return text
 }
 
-func (f idFormat) append(text []byte, id uint64) []byte {
-	if f.uuids {
-		return append(text, f.format(id)...)
-	}
-	return strconv.AppendUint(text, id, 10)
+func (f idFormat) vertex(vertexType string, id uint64) client.Vertex {
+	return client.V(vertexType, f.format(id))
 }
 
 func (f idFormat) parse(id string) (uint64, error) {
@@ -91,4 +100,31 @@ func (f idFormat) user(id uint64) *lianav1.Vertex {
 
 func (f idFormat) note(id uint64) *lianav1.Vertex {
 	return &lianav1.Vertex{Type: noteType, Id: f.format(id)}
+}
+
+// idTexts formats the IDs of a page with one allocation. The benchmark shares the cores with the system that it
+// measures, so its own work must be cheap.
+type idTexts struct {
+	buffer []byte
+	ends   []int
+	texts  []string
+}
+
+// format returns the text of each ID after a prefix. The next call reuses the slice, but not the strings.
+func (t *idTexts) format(prefix string, f idFormat, ids []uint64) []string {
+	t.buffer = t.buffer[:0]
+	t.ends = t.ends[:0]
+	for _, id := range ids {
+		t.buffer = f.append(append(t.buffer, prefix...), id)
+		t.ends = append(t.ends, len(t.buffer))
+	}
+
+	all := string(t.buffer)
+	start := 0
+	t.texts = t.texts[:0]
+	for _, end := range t.ends {
+		t.texts = append(t.texts, all[start:end])
+		start = end
+	}
+	return t.texts
 }

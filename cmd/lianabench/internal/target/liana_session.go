@@ -24,6 +24,7 @@ type lianaSession struct {
 	client    *client.Client
 	cookies   *cookieJar
 	notes     []client.Vertex // reused
+	texts     idTexts
 	graph     lianav1.GraphClient
 	ids       idFormat
 	mutations []*lianav1.Mutation // reused

@@ -27,6 +27,7 @@ type postgresServer struct {
 	replicated bool
 	loadOnly   bool // the server is stopped after the load, and is never measured
 	example    bool // the server runs the "example" workload
+	periods    bool // see LianaOptions
 	cacheMiB   int
 	bin        string // directory of the PostgreSQL binaries
 	version    string
@@ -176,6 +177,9 @@ func (p *postgresServer) Prepare(ctx context.Context) error {
 	if p.example {
 		tables += ", reactions, author_totals, hot_notes, favorites"
 	}
+	if p.periods {
+		tables += ", daily_views, most_viewed"
+	}
 	if _, err := p.pool.Exec(ctx, "VACUUM ANALYZE "+tables); err != nil {
 		return err
 	}
@@ -306,6 +310,9 @@ func (p *postgresServer) Stop() (err error) {
 
 func (p *postgresServer) Session(context.Context) (Session, error) {
 	session := &postgresSession{server: p, index: map[uint64][]int{}}
+	if p.periods {
+		return postgresPeriods{postgresExample{session}}, nil
+	}
 	if p.example {
 		return postgresExample{session}, nil
 	}

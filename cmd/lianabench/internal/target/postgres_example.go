@@ -33,8 +33,7 @@ ALTER TABLE favorites ADD PRIMARY KEY (user_id, note_id);
 ALTER TABLE reactions ADD PRIMARY KEY (user_id, note_id);
 INSERT INTO author_totals SELECT author_id, sum(n) FROM note_counts GROUP BY author_id;
 ALTER ROLE bench SET enable_seqscan = off;
-ALTER ROLE bench SET enable_bitmapscan = off;
-CHECKPOINT;`
+ALTER ROLE bench SET enable_bitmapscan = off;`
 )
 
 // These are the statements of the "example" workload. A like locks the note's counts before the author's total and
@@ -117,7 +116,16 @@ func (p *postgresServer) loadExample(ctx context.Context, m *workload.Mix) error
 		return err
 	}
 
-	_, err = conn.Exec(ctx, postgresAfterExample)
+	if _, err := conn.Exec(ctx, postgresAfterExample); err != nil {
+		return err
+	}
+	if p.periods {
+		if _, err := conn.Exec(ctx, postgresAddPeriods); err != nil {
+			return err
+		}
+	}
+
+	_, err = conn.Exec(ctx, "CHECKPOINT")
 	return err
 }
 
@@ -174,6 +182,10 @@ func (s postgresExample) AuthorTotal(ctx context.Context, author uint64) (total 
 }
 
 func (s postgresExample) Ranking(ctx context.Context) ([]RankedNote, error) {
-	rows, _ := s.server.pool.Query(ctx, sqlRanking, workload.RankingSize) // CollectRows returns the error.
+	return s.ranking(ctx, sqlRanking)
+}
+
+func (s postgresExample) ranking(ctx context.Context, sql string) ([]RankedNote, error) {
+	rows, _ := s.server.pool.Query(ctx, sql, workload.RankingSize) // CollectRows returns the error.
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[RankedNote])
 }

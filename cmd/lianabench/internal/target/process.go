@@ -30,13 +30,15 @@ func startProcess(path string, args []string, account *syscall.Credential) (*pro
 }
 
 // startCommand is like startProcess, but also copies the command's output to cmd.Stdout and cmd.Stderr,
-// where they are not nil.
+// where they are not nil. A file in cmd.Stdout receives the only copy.
 func startCommand(cmd *exec.Cmd, account *syscall.Credential) (*process, error) {
 	p := &process{cmd: cmd, exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
 	p.cmd.Dir = "/"
 
-	p.cmd.Stdout = io.MultiWriter(p.out, cmp.Or(cmd.Stdout, io.Discard))
+	if _, isFile := cmd.Stdout.(*os.File); !isFile {
+		p.cmd.Stdout = io.MultiWriter(p.out, cmp.Or(cmd.Stdout, io.Discard))
+	}
 	p.cmd.Stderr = io.MultiWriter(p.out, cmp.Or(cmd.Stderr, io.Discard))
 
 	if err := p.cmd.Start(); err != nil {

@@ -19,12 +19,27 @@ import (
 // pipelineDepth is the number of commands per Redis pipeline.
 const pipelineDepth = 50
 
-// redisMode selects the data layout and durability of Redis.
+// redisMode selects the program, the data layout and the durability of Redis.
 type redisMode struct {
-	fsync  bool   // appendfsync always; otherwise no persistence
-	bitmap bool   // one bitmap per note (dense IDs only) instead of sorted sets
-	sets   bool   // also keep a set per user, in which lookups are faster than in a sorted set
-	mix    string // see Options.Mix
+	valkey  bool   // run Valkey, which has the same commands and settings
+	fsync   bool   // appendfsync always; otherwise no persistence
+	bitmap  bool   // one bitmap per note (dense IDs only) instead of sorted sets
+	sets    bool   // also keep a set per user, in which lookups are faster than in a sorted set
+	periods bool   // see LianaOptions
+	mix     string // see Options.Mix
+}
+
+// program returns the path of the server.
+func (m redisMode) program() (string, error) {
+	if m.valkey {
+		return exec.LookPath("valkey-server")
+	}
+
+	// .ci/deps installs this beside the older Redis of the operating system.
+	if path, err := exec.LookPath("newest-redis-server"); err == nil {
+		return path, nil
+	}
+	return exec.LookPath("redis-server")
 }
 
 type redisServer struct {
@@ -41,17 +56,17 @@ type redisServer struct {
 
 // redisScripts holds the SHA-1 hashes of the loaded scripts.
 type redisScripts struct {
-	add, del, react string
+	add, del, react, view string
 }
 
 func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisServer, error) {
-	binary, err := exec.LookPath("redis-server")
+	binary, err := mode.program()
 	if err != nil {
-		return nil, fmt.Errorf("redis-server is not installed: %w", err)
+		return nil, fmt.Errorf("the server is not installed (run .ci/deps --bench): %w", err)
 	}
 	version, err := exec.CommandContext(ctx, binary, "--version").Output()
 	if err != nil {
-		return nil, fmt.Errorf("cannot get the version of redis-server: %w", err)
+		return nil, fmt.Errorf("cannot get the version of %s: %w", binary, err)
 	}
 	r := &redisServer{name: name, dir: dir, mode: mode, binary: binary, version: firstWords(string(version), 3)}
 	if err := r.Restart(ctx); err != nil {
@@ -65,10 +80,11 @@ func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisSe
 }
 
 // args returns the server's arguments. Snapshots and AOF rewrites are disabled, because they would
-// disturb measurements.
+// disturb measurements. So are the statistics that cost time in every command.
 func (r *redisServer) args(port int) []string {
 	args := []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir,
-		"--save", "", "--auto-aof-rewrite-percentage", "0", "--loglevel", "warning", "--daemonize", "no"}
+		"--save", "", "--auto-aof-rewrite-percentage", "0", "--loglevel", "warning", "--daemonize", "no",
+		"--latency-tracking", "no", "--slowlog-log-slower-than", "-1"}
 	if r.mode.mix == "example" { // HMGET would scan a compact hash once for each note of a page.
 		args = append(args, "--hash-max-listpack-entries", "0")
 	}
@@ -107,7 +123,13 @@ func (r *redisServer) waitForListener(ctx context.Context) error {
 
 func (r *redisServer) loadScripts(ctx context.Context) (err error) {
 	add, del := r.mode.scripts()
-	for text, sha := range map[string]*string{add: &r.script.add, del: &r.script.del, luaReact: &r.script.react} {
+	hashes := map[string]*string{
+		add:      &r.script.add,
+		del:      &r.script.del,
+		luaReact: &r.script.react,
+		luaView:  &r.script.view,
+	}
+	for text, sha := range hashes {
 		if *sha, err = r.client.Do(ctx, r.client.B().ScriptLoad().Script(text).Build()).ToString(); err != nil {
 			return fmt.Errorf("load a Lua script into Redis: %w", err)
 		}
@@ -133,6 +155,9 @@ func (r *redisServer) Settings() []string {
 		layout += ", and a set per user"
 	} else if r.mode.mix == "example" {
 		layout += ", a hash of edges per user, a total per author, and a sorted set for the ranking"
+	}
+	if r.mode.periods {
+		layout += ", the same two for views, and a hash of views per day"
 	}
 	layout += "; one script per like; rueidis with one connection"
 	return []string{r.version, durability, layout}
@@ -169,21 +194,25 @@ func (r *redisServer) connect() error {
 }
 
 func (r *redisServer) Session(ctx context.Context) (Session, error) {
+	session := redisSession{r, new(idTexts)}
 	switch r.mode.mix {
 	case "counters":
-		return openCounters(ctx, redisSession{r}, r.addr)
+		return openCounters(ctx, session, r.addr)
 	case "example":
-		return redisExample{redisSession{r}}, nil
+		if r.mode.periods {
+			return redisPeriods{redisExample{session}}, nil
+		}
+		return redisExample{session}, nil
 	}
 
 	if !r.mode.bitmap {
-		return redisSession{r}, nil
+		return session, nil
 	}
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {
 		return nil, err
 	}
-	return bitmapSession{redisSession{r}, c}, nil
+	return bitmapSession{session, c}, nil
 }
 
 // firstWords returns the first n words of s.

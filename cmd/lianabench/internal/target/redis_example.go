@@ -94,11 +94,10 @@ type redisExample struct{ redisSession }
 
 // Feed sends one pipeline of MGET and HMGET.
 func (s redisExample) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
-	mget := s.client.B().Mget().Key()
+	keys := s.texts.format("c:", idFormat{}, notes)
+	mget := s.client.B().Mget().Key(keys...)
 	hmget := s.client.B().Hmget().Key(redisKey("v:", viewer)).Field()
-	for _, id := range notes {
-		key := redisKey("c:", id)
-		mget = mget.Key(key)
+	for _, key := range keys {
 		hmget = hmget.Field(key[len("c:"):])
 	}
 
@@ -136,15 +135,24 @@ func (s redisExample) ToggleReaction(ctx context.Context, e workload.Edge, label
 }
 
 func (s redisExample) AuthorTotal(ctx context.Context, author uint64) (int64, error) {
-	total, err := s.client.Do(ctx, s.client.B().Get().Key(redisKey("t:", author)).Build()).AsInt64()
+	return countOf(s.client.Do(ctx, s.client.B().Get().Key(redisKey("t:", author)).Build()))
+}
+
+// countOf returns the integer in a reply, or 0 for a missing value.
+func countOf(reply rueidis.RedisResult) (int64, error) {
+	n, err := reply.AsInt64()
 	if rueidis.IsRedisNil(err) {
 		return 0, nil
 	}
-	return total, err
+	return n, err
 }
 
 func (s redisExample) Ranking(ctx context.Context) ([]RankedNote, error) {
-	cmd := s.client.B().Zrevrange().Key("hot").Start(0).Stop(workload.RankingSize - 1).Withscores()
+	return s.ranking(ctx, "hot")
+}
+
+func (s redisExample) ranking(ctx context.Context, key string) ([]RankedNote, error) {
+	cmd := s.client.B().Zrevrange().Key(key).Start(0).Stop(workload.RankingSize - 1).Withscores()
 	members, err := s.client.Do(ctx, cmd.Build()).AsZScores()
 	if err != nil {
 		return nil, err
@@ -156,7 +164,7 @@ func (s redisExample) Ranking(ctx context.Context) ([]RankedNote, error) {
 		if err != nil {
 			return nil, err
 		}
-		notes[i] = RankedNote{ID: id, Likes: int64(m.Score)}
+		notes[i] = RankedNote{ID: id, Count: int64(m.Score)}
 	}
 	return notes, nil
 }

@@ -42,7 +42,10 @@ func (m redisMode) scripts() (add, del string) {
 }
 
 // redisSession sends commands through the rueidis client that all sessions of a server share.
-type redisSession struct{ *redisServer }
+type redisSession struct {
+	*redisServer
+	texts *idTexts
+}
 
 func (s redisSession) Close() error { return nil }
 
@@ -116,19 +119,12 @@ func (s redisSession) AddEdges(ctx context.Context, edges []workload.Edge) (int,
 }
 
 func (s redisSession) membership(user uint64, notes []uint64) rueidis.Completed {
-	cmd := s.client.B().Smismember().Key(redisKey("s:", user)).Member()
-	for _, id := range notes {
-		cmd = cmd.Member(strconv.FormatUint(id, 10))
-	}
-	return cmd.Build()
+	members := s.texts.format("", idFormat{}, notes)
+	return s.client.B().Smismember().Key(redisKey("s:", user)).Member(members...).Build()
 }
 
 func (s redisSession) counts(notes []uint64) rueidis.Completed {
-	cmd := s.client.B().Mget().Key()
-	for _, id := range notes {
-		cmd = cmd.Key(redisKey("c:", id))
-	}
-	return cmd.Build()
+	return s.client.B().Mget().Key(s.texts.format("c:", idFormat{}, notes)...).Build()
 }
 
 // unpackCounts decodes the value of a c: key. Counts that were never written are missing from it.

@@ -1,4 +1,4 @@
-// Package target starts Liana, Redis, PostgreSQL and MySQL and gives them a common client interface.
+// Package target starts Liana, Valkey, Redis, PostgreSQL and MySQL and gives them a common client interface.
 // Each server listens on 127.0.0.1 and has its own data directory. The package can also use a Liana
 // server that is already running, which it never starts or stops.
 //
@@ -99,7 +99,7 @@ type Options struct {
 	Mix string
 	// WriteOnly omits the sets that make lookups in Redis faster. Its sorted sets detect duplicates.
 	WriteOnly bool
-	// Baseline is the directory with the lianad and liana binaries of the targets that end in "+baseline".
+	// Baseline is the directory with the programs of the targets that have the option "+baseline".
 	Baseline string
 	Liana    LianaOptions
 }
@@ -108,7 +108,8 @@ type Options struct {
 func Names() []string {
 	return []string{
 		"liana", "liana-replicated", "liana-12-shards", "liana-cached", "liana-unary", "liana-uuid",
-		"postgres", "postgres-replicated", "mysql", "mysql-direct", "redis-fsync", "redis", "redis-bitmap",
+		"postgres", "postgres-replicated", "mysql", "mysql-direct", "valkey-fsync", "redis-fsync", "redis",
+		"redis-bitmap",
 	}
 }
 
@@ -119,15 +120,16 @@ func Supports(name, mix string) bool {
 		return false // Only these workloads read in the sessions of users.
 	}
 
-	if HasOption(name, "periods") && mix != "example" {
+	if (HasOption(name, "periods") || HasOption(name, "java")) && mix != "example" {
 		return false
 	}
 
 	switch mix {
 	case "counters":
-		return slices.Contains([]string{"liana", "redis-fsync", "redis"}, kind) && !HasOption(name, "tls")
+		return slices.Contains([]string{"liana", "valkey-fsync", "redis-fsync", "redis"}, kind) &&
+			!HasOption(name, "tls")
 	case "example":
-		return !slices.Contains([]string{"liana-uuid", "mysql", "mysql-direct", "redis-bitmap"}, kind)
+		return !slices.Contains([]string{"mysql", "mysql-direct", "redis-bitmap"}, kind)
 	}
 	return true
 }
@@ -186,12 +188,14 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 		fallthrough
 	case "liana-replicated", "liana-cached":
 		s, err = StartCluster(ctx, name, dir, 3, o.Liana)
-	case "redis-fsync", "redis", "redis-bitmap":
+	case "valkey-fsync", "redis-fsync", "redis", "redis-bitmap":
 		s, err = startRedis(ctx, name, dir, redisMode{
-			fsync:  kind == "redis-fsync",
-			bitmap: kind == "redis-bitmap",
-			sets:   !o.WriteOnly && o.Mix != "example",
-			mix:    o.Mix,
+			valkey:  kind == "valkey-fsync",
+			fsync:   strings.HasSuffix(kind, "-fsync"),
+			periods: o.Liana.Periods,
+			bitmap:  kind == "redis-bitmap",
+			sets:    !o.WriteOnly && o.Mix != "example",
+			mix:     o.Mix,
 		})
 	case "postgres", "postgres-replicated":
 		s, err = startPostgres(ctx, &postgresServer{
@@ -200,6 +204,7 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 			replicated: kind != "postgres",
 			cacheMiB:   cmp.Or(o.Liana.MemoryMiB, 512),
 			example:    o.Mix == "example",
+			periods:    o.Liana.Periods,
 			loadOnly:   HasOption(name, "prepared"),
 		})
 	case "mysql", "mysql-direct":

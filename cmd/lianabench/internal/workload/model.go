@@ -115,11 +115,31 @@ func (m *Model) LikesGiven(user int) (n int) {
 
 // AuthorTotals returns the likes that the notes of each author have received, by user ID.
 func (m *Model) AuthorTotals() map[uint64]int64 {
-	totals := map[uint64]int64{}
+	return m.sumByAuthor(func(n Note) int64 { return n.Likes })
+}
+
+// AuthorViews is like AuthorTotals for views.
+func (m *Model) AuthorViews() map[uint64]int64 {
+	return m.sumByAuthor(func(n Note) int64 { return n.Views })
+}
+
+func (m *Model) sumByAuthor(count func(Note) int64) map[uint64]int64 {
+	sums := map[uint64]int64{}
 	for rank := range m.mix.Notes {
-		totals[m.mix.authorOf(rank)] += m.notes[m.mix.noteIDs.ID(rank)].Likes
+		sums[m.mix.authorOf(rank)] += count(m.notes[m.mix.noteIDs.ID(rank)])
 	}
-	return totals
+	return sums
+}
+
+// Views returns the views of the notes that have any, by note ID.
+func (m *Model) Views() map[uint64]int64 {
+	views := map[uint64]int64{}
+	for id, note := range m.notes {
+		if note.Views > 0 {
+			views[id] = note.Views
+		}
+	}
+	return views
 }
 
 // RecentLikes returns the likes in the ranking's window, by note ID. All initial likes are older.
