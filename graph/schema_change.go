@@ -31,9 +31,7 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	// The file lacks whatever has been added since its version, so it would take that back.
 	if saved := file.SavedVersion(); saved != 0 && !s.IsCurrent(saved) {
 		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d; "+
-			"run `liana schema get`, and repeat your edit in its output; without its version, this file would "+
-			"take back all later changes, and would drop rankings and empty types without asking",
-			saved, s.Version)
+			"run `liana schema get`, and repeat your edit in its output", saved, s.Version)
 	}
 	if err := next.checkRules(s); err != nil {
 		return nil, err
@@ -107,6 +105,15 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 	}
 
 	return append(lines, s.diffRankings(old)...)
+}
+
+// Reversals returns the lines of Diff that drop something or replace the value of an option. An outdated file would
+// take back a later change in one of those ways.
+func (s *Schema) Reversals(old *Schema) []string {
+	return slices.DeleteFunc(s.Diff(old), func(line string) bool {
+		replacesValue := strings.HasPrefix(line, "~ change ") && !strings.Contains(line, " unset -> ")
+		return !replacesValue && !strings.HasPrefix(line, "- ")
+	})
 }
 
 // DiffByName is like Diff, but for schemas that need not be related, such as a cluster's and a

@@ -245,8 +245,8 @@ func testRuleThatOmitsStoredDataNeedsConfirmation(t *testing.T) {
 	}
 
 	// A rule that becomes looser covers all data.
-	d.mustPutSchema(changes["max_out_degree"])
-	if _, err := d.admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: text}); err != nil {
+	version := d.mustPutSchema(changes["max_out_degree"]).GetVersion()
+	if _, err := d.admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: text, IfVersion: version}); err != nil {
 		t.Error(err)
 	}
 }

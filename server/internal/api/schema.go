@@ -86,6 +86,9 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		}
 		if req.GetDryRun() || !req.GetConfirm() {
 			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)
+			if resp.ConfirmationReason == "" && file.SavedVersion() == 0 && req.GetIfVersion() == 0 {
+				resp.ConfirmationReason = riskOfUnknownVersion(current, next)
+			}
 		}
 
 		if req.GetDryRun() {
@@ -187,6 +190,18 @@ func (s *adminService) confirmationReason(ctx context.Context, current, next *gr
 		}
 	}
 	return strings.Join(reasons, ", and ")
+}
+
+// riskOfUnknownVersion returns why a file that names no version needs confirmation, or "" if it cannot take back a
+// change that its author has not seen. It cannot if the cluster still has its first schema.
+func riskOfUnknownVersion(current, next *graph.Schema) string {
+	const maxChanges = 3
+	reversals := next.Reversals(current)
+	if len(reversals) == 0 || current.IsCurrent(1) {
+		return ""
+	}
+	return "the file has no version, so it may take back later changes (" +
+		strings.Join(abbreviate(reversals, maxChanges), "; ") + "), unlike an edit of the output of `liana schema get`"
 }
 
 // riskOfDrops returns the end of a sentence that says why the drops in next need confirmation, or "" if they need none.

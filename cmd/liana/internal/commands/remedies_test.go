@@ -66,11 +66,13 @@ func TestRemediesForOutdatedSchemaFile(t *testing.T) {
 
 	saved := n.Run("schema get")
 	n.Run("schema put " + clitest.WriteTempFile(t, saved+"rankings: [{name: hot, count: liked_by}]\n"))
-	n.Want(withTags(saved), "error:.*`liana schema get`.*without its version.*rankings")
+	n.Want(withTags(saved), "error:.*`liana schema get`")
 
 	n.Want(withTags(n.Run("schema get")), "add vertex type tag")
 	n.Want("schema get", "hot")
 
 	unversioned := strings.Replace(saved, "version: 1\n", "", 1)
-	n.Want(withTags(unversioned), "drop ranking hot")
+	n.Want(withTags(unversioned), "error:.*has no version.*drop ranking hot.*--yes")
+	n.Want("schema get", "hot")
+	n.Want(withTags(unversioned)+" --yes", "drop ranking hot")
 }

@@ -44,7 +44,9 @@ func newSchemaPutCommand(env *cli.Env) *cobra.Command {
 Types and metrics that FILE omits are dropped. If they may have data, the command asks for
 confirmation, so a script must add --yes. To rename one and keep its data, change its name and add
 "renamed_from: OLD_NAME". The command also asks before it changes a rule that affects only later
-writes, such as a ttl. A file whose version is outdated changes nothing.
+writes, such as a ttl. A file whose version is outdated changes nothing. A file without a version
+needs confirmation or --if-version to drop anything or to replace an option, unless the schema has
+never been changed.
 
 After a rename or a drop, a sink automatically publishes all data again. With "sink.start: now",
 it publishes a GAP event instead.`,
