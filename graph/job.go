@@ -48,7 +48,16 @@ const (
 	VertexHide
 	VertexUnhide
 	VertexClear
+	// VertexGetDeletion returns a job with only a StartTime, which is that of the vertex's last deletion, or 0. It
+	// needs DeletionRecordLevel.
+	VertexGetDeletion
 )
+
+// DeletionRecordLevel is the feature level from which shards remember when each vertex was last deleted.
+const DeletionRecordLevel = 2
+
+// IsRead reports whether op changes nothing.
+func (op VertexOp) IsRead() bool { return op == VertexGet || op == VertexGetDeletion }
 
 // Clear selects the edges of a vertex that a VertexClear job deletes, including hidden ones.
 type Clear struct {
@@ -59,6 +68,12 @@ type Clear struct {
 	Until int64
 	// Since excludes the edges with an earlier time. It is 0 if there is no lower bound.
 	Since int64
+}
+
+// CoversIncoming reports whether c selects edges that lead to its vertex, which other shards accept.
+func (c *Clear) CoversIncoming(s *Schema) bool {
+	def, ok := s.EdgeTypeByID(c.Type)
+	return ok && (c.Dir == In || def.Symmetric)
 }
 
 // JobRequest is an operation on a vertex.
@@ -178,7 +193,7 @@ func (md *Metadata) validateJobRequest(req *JobRequest) error {
 	case !md.Schema().HasVertexType(req.Vertex.Type):
 		return Invalidf("vertex.type", "a vertex type declared in the schema",
 			"unknown vertex type %d", req.Vertex.Type)
-	case req.Op > VertexClear:
+	case req.Op > VertexGetDeletion:
 		return Invalidf("op", "get, delete, hide, unhide or clear", "unknown operation %d", req.Op)
 	case req.Op == VertexClear:
 		if err := md.validateClear(req.Vertex.Type, req.Clear); err != nil {

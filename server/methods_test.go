@@ -21,7 +21,7 @@ func TestMethodTable(t *testing.T) {
 	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex Graph/ClearEdges
 		Cluster/InitCluster Admin/PutSchema Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
 		Cluster/RemoveNode Cluster/SetReplication Cluster/SwitchRegion Cluster/PromoteRegion Cluster/ResetClock
-		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload`)
+		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload Backup/RepeatDeletions`)
 	toolServices := []string{"Activity", "Backup", "Uploads"}
 	type access struct {
 		role  auth.Role
@@ -34,7 +34,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/ListHotVertices Activity/ListFinishedJobs Activity/ListLongest
-			Activity/GetListShape`,
+			Activity/GetListShape Backup/GetDeletions`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
 			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/BatchIncrBy`,
 		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex
@@ -46,7 +46,7 @@ func TestMethodTable(t *testing.T) {
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance Cluster/PromoteRegion
 			Cluster/SplitShard Cluster/SetReplication Cluster/SwitchRegion Cluster/ResetClock Activity/GetDiagnostics
-			Backup/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
+			Backup/DecodeChanges Backup/RepeatDeletions Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
 			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,
 	} {
 		for method := range strings.FieldsSeq(methods) {

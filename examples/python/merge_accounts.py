@@ -77,7 +77,7 @@ def add_metrics(directory, old, new):
     # The name keeps a second run from adding the values again. An ID may be too long for it.
     receipt = "merge-" + hashlib.sha256(name(old).encode()).hexdigest()[:32]
     if new_file.stat().st_size > 0:
-        print(liana("import", "counters", new_file, "--add", receipt), end="")
+        print(liana("import", "counters", new_file, "--add", receipt, "--restore-erased"), end="")
 
 
 def main():
@@ -100,7 +100,8 @@ def main():
         omitted = copy_edges(exported, copies, old, new, omit_hidden)
 
     if new_file.stat().st_size > 0:
-        print(liana("import", "edges", new_file, "--duplicates", "first", "--yes"), end="")
+        # These edges exist now, even if one of their vertices was once deleted and then brought back.
+        print(liana("import", "edges", new_file, "--duplicates", "first", "--restore-erased", "--yes"), end="")
     add_metrics(directory, old, new)
     liana("vertex", "delete", name(old), "--wait", "--yes")
     print(f"merged {name(old)} into {name(new)}; omitted edges: {omitted}; all old edges: {old_file}")

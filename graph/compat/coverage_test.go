@@ -44,6 +44,7 @@ var onlyInGoldenFile = map[string]string{
 	"CmdAnnounce":      "cmd announce",
 	"LocalUnannounced": "key announcements",
 	"slotExcess":       "key excess",
+	"slotDeletion":     "deletion",
 	"LocalLevel":       "feature level",
 	"LocalRecoveries":  "recoveries",
 	"RecSync":          "row of repairs",
@@ -79,7 +80,7 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 		seen.addDirectory(t, unzip(t, filepath.Join(dir, "data.zip")))
 	}
 	var golden []byte
-	for _, name := range []string{"formats.txt", "string_ids.txt"} {
+	for _, name := range []string{"formats.txt", "string_ids.txt", "deletions.txt"} {
 		lines, err := os.ReadFile("../internal/state/testdata/" + name)
 		must(t, err)
 		golden = append(golden, lines...)

@@ -10,14 +10,13 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// awaitClears waits until all nodes know of the new jobs that clear incoming edges. Another node could otherwise accept
+// awaitMarks waits until all nodes know of the new jobs that delete incoming edges. Another node could otherwise accept
 // a write that follows this call, and the job would delete it. The jobs have started, so a short deadline only
 // shortens the wait.
-func (r *Router) awaitClears(ctx context.Context, reqs []graph.JobRequest, results []graph.JobResult) {
-	for i, req := range reqs {
-		def, ok := r.meta.Schema().EdgeTypeByID(req.Clear.Type)
-		clearsIncoming := ok && (req.Clear.Dir == graph.In || def.Symmetric)
-		if !clearsIncoming || results[i].Err != nil {
+func (r *Router) awaitMarks(ctx context.Context, reqs []graph.JobRequest, results []graph.JobResult) {
+	schema := r.meta.Schema()
+	for i := range reqs {
+		if results[i].Err != nil || !deletesIncoming(schema, &reqs[i]) {
 			continue
 		}
 
@@ -28,6 +27,14 @@ func (r *Router) awaitClears(ctx context.Context, reqs []graph.JobRequest, resul
 		_ = wait.Sleep(ctx, delay)
 		return
 	}
+}
+
+// deletesIncoming reports whether the job that req starts deletes edges that lead to its vertex.
+func deletesIncoming(s *graph.Schema, req *graph.JobRequest) bool {
+	if req.Op != graph.VertexDelete {
+		return req.Clear.CoversIncoming(s)
+	}
+	return slices.ContainsFunc(s.EdgeTypes(), func(def *graph.EdgeTypeDef) bool { return def.To == req.Vertex.Type })
 }
 
 // compareWithClears refines the DstState of each mutation whose destination has the state graph.VertexClearing. That

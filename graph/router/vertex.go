@@ -11,18 +11,18 @@ import (
 )
 
 // VertexJobs starts background jobs that delete, hide, unhide or clear vertices, and returns one result for each
-// request. If the operation is graph.VertexGet, it only reads the states of the vertices. It retries as Mutate does.
+// request. It also serves the operations that only read. It retries as Mutate does.
 func (r *Router) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
 	if err := r.meta.ValidateJobRequests(reqs); err != nil {
 		return nil, err
 	}
-	if reqs[0].Op == graph.VertexGet {
+	if reqs[0].Op.IsRead() {
 		return r.getVertexJobs(ctx, reqs)
 	}
 
 	results, err := r.startVertexJobs(ctx, reqs)
 	if err == nil {
-		r.awaitClears(ctx, reqs, results)
+		r.awaitMarks(ctx, reqs, results)
 	}
 	return results, err
 }

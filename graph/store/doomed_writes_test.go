@@ -121,13 +121,12 @@ func TestWriteOfEdgeThatAJobHasNotReachedIsRefused(t *testing.T) {
 		user, note := s.vertexIn(1, 0), s.vertexIn(2, 1)
 		like := s.pair.Nodes[0].EdgeType("like")
 
-		// The router now remembers that the note has no job. A clear waits until it has forgotten that.
+		// The router now remembers that the note has no job. The start of one waits until it has forgotten that.
 		graphtest.Must(t, s.write(graph.Mutation{Op: graph.OpAdd, Type: like, Src: user.ID, Dst: note.ID}))
 		if op == graph.VertexClear {
 			s.start(graph.JobRequest{Op: op, Vertex: note, Clear: graph.Clear{Type: like, Dir: graph.In}})
 		} else {
 			s.start(graph.JobRequest{Op: op, Vertex: note})
-			s.router = router.New(s.config)
 		}
 
 		for _, m := range []graph.Mutation{{Op: graph.OpAdd}, {Op: graph.OpUpdate, Keep: graph.FieldTime}} {

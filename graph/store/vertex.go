@@ -21,7 +21,7 @@ func (s *Store) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]grap
 	if err := s.meta.ValidateJobRequests(reqs); err != nil {
 		return nil, err
 	}
-	if reqs[0].Op == graph.VertexGet {
+	if reqs[0].Op.IsRead() {
 		return s.Reader.getVertexJobs(ctx, reqs)
 	}
 	return s.Writer.startVertexJobs(ctx, reqs)
@@ -98,19 +98,23 @@ func (r *Reader) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]
 	for i := range reqs {
 		id := r.meta.ShardOf(graph.SlotOf(reqs[i].Vertex))
 		if failures[id] == nil {
-			results[i].Job, failures[id] = r.getVertexJob(ctx, tx, reqs[i].Vertex, reqs[i].Clear)
+			results[i].Job, failures[id] = r.getVertexJob(ctx, tx, &reqs[i])
 		}
 		results[i].Err = failures[id]
 	}
 	return results, nil
 }
 
-func (r *Reader) getVertexJob(
-	ctx context.Context, tx *readTxn, vertex graph.Vertex, c graph.Clear,
-) (graph.VertexJob, error) {
+func (r *Reader) getVertexJob(ctx context.Context, tx *readTxn, req *graph.JobRequest) (graph.VertexJob, error) {
+	vertex, c := req.Vertex, req.Clear
 	v, err := tx.vertexView(ctx, vertex)
 	if err != nil {
 		return graph.VertexJob{}, err
+	}
+
+	if req.Op == graph.VertexGetDeletion {
+		deletedAt, err := codec.ReadDeletion(v.Snapshot, vertex)
+		return graph.VertexJob{Vertex: vertex, StartTime: deletedAt}, err
 	}
 
 	mark, err := v.Mark(vertex)

@@ -335,9 +335,9 @@ func (n stringNode) testProtocols(t *testing.T) {
 
 func (n stringNode) testJobs(t *testing.T) {
 	ctx := testContext(t)
-	job := checked(n.withoutWriter.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: userOf("never")}))(t)
+	job := checked(n.withoutWriter.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: userOf("never")}))(t)
 	if job.Vertex.Id != "never" || job.State != pb.VertexState_VERTEX_ACTIVE {
-		t.Errorf("deleting an unknown vertex: got %v, want no job", job)
+		t.Errorf("unhiding an unknown vertex: got %v, want no job", job)
 	}
 	checked(n.HideVertex(ctx, &pb.HideVertexRequest{Vertex: userOf("never")}))(t)
 	for _, job := range checked(n.ListJobs(ctx, &pb.ListJobsRequest{}))(t).GetVertices() {
@@ -376,7 +376,7 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 		v := noteOf(fmt.Sprintf("n%02d", i))
 		wantError(add(userOf("7"), v, -1), "edge.time")
 		checked(n.HasEdge(ctx, &pb.HasEdgeRequest{Src: userOf("7"), Type: "like", Dst: v}))(t)
-		checked(n.withoutWriter.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v}))(t)
+		checked(n.withoutWriter.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: v}))(t)
 		batch.Mutations = append(batch.Mutations,
 			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "7", DstId: v.Id})
 	}

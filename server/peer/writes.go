@@ -126,7 +126,7 @@ func (c *Client) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byt
 
 // VertexJobs implements router.Service.
 func (c *Client) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
-	isWrite := slices.ContainsFunc(reqs, func(req graph.JobRequest) bool { return req.Op != graph.VertexGet })
+	isWrite := slices.ContainsFunc(reqs, func(req graph.JobRequest) bool { return !req.Op.IsRead() })
 	body := &peerv1.VertexJobsRequest{Requests: mapSlice(reqs, jobRequestToProto)}
 	res, err := c.call(ctx, isWrite,
 		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_VertexJobs{VertexJobs: body}})

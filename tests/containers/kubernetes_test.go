@@ -402,7 +402,7 @@ kind: Binding
 metadata: {name: liana-storage-0}
 target: {kind: Node, name: testhost}
 EOF`)
-	k.retry("cli cluster promote --yes --lost " + lost)
+	k.retry("cli cluster promote --yes --backup s3://backups/liana --lost " + lost)
 	k.run("kubectl uncordon testhost")
 	k.retry("k logs liana-storage-1 | grep 'the cluster was recovered without this node'")
 

@@ -232,6 +232,7 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 		"import", "edges", "edges.csv", "--edge-type", t.name, "--from", t.from,
 		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", columns,
 		"--where", "5=up", "--duplicates", "first", "--id-wrapper", "none", "--yes",
+		"--restore-erased", // The clients reuse the vertices that they have deleted.
 	}
 	if t.labels == "" {
 		args = append(args, "--ignore-columns", "7")

@@ -160,10 +160,13 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Activity.ListFinishedJobs": statistics, "Activity.ListLongest": statistics,
 		"Activity.GetListShape": statistics, "Activity.GetDiagnostics": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
-		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see proto/callmux",
-		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",
-		"Cluster.PromoteRegion": "needs a lost quorum; see promotion_test.go",
-		"Cluster.SwitchRegion":  "needs a standby region; see regions_test.go",
+		"Multiplexer.Multiplex":  "carries the other RPCs of the Go client; see proto/callmux",
+		"Cluster.ResetClock":     "has an effect only after most clocks were wrong; see clock_test.go",
+		"Cluster.PromoteRegion":  "needs a lost quorum; see promotion_test.go",
+		"Backup.RepeatDeletions": "follows a promotion; see lost_deletions_test.go in cmd/liana",
+		"Backup.GetDeletions": "is skipped by the imports, because the clients reuse deleted vertices; " +
+			"see import_erased_test.go in cmd/liana",
+		"Cluster.SwitchRegion": "needs a standby region; see regions_test.go",
 		"Uploads.AbortUpload": "is called only if a fault happens to interrupt an upload; " +
 			"see import_bulk_test.go in cmd/liana",
 	}

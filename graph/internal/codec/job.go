@@ -90,12 +90,7 @@ func (m *Mark) Clears(def *graph.EdgeTypeDef, dir graph.Direction, time int64) b
 
 // StateAsDestination returns the graph.Mutation.DstState for the edges that lead to the vertex.
 func (m *Mark) StateAsDestination(schema *graph.Schema) graph.VertexState {
-	if m.State != graph.VertexActive || !m.Clearing() {
-		return m.State
-	}
-
-	def, ok := schema.EdgeTypeByID(m.Clear.Type)
-	if ok && (m.Clear.Dir == graph.In || def.Symmetric) {
+	if m.State == graph.VertexActive && m.Clear.CoversIncoming(schema) {
 		return graph.VertexClearing
 	}
 	return m.State

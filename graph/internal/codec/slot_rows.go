@@ -23,13 +23,14 @@ const (
 	slotReceipt       = 6 // see ReceiptRef
 	slotFanOut        = 7 // see FanOutKey.RowKey
 	slotPeriod        = 8 // see PeriodRow
+	slotDeletion      = 9 // see DeletionRow
 )
 
 // kindPrefixSize is the length of such a key up to and including the kind.
 const kindPrefixSize = 2 + 2 + 1
 
 // AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs, quotas, tombstones,
-// receipts, fan-outs and periods.
+// receipts, fan-outs, periods and deletions.
 func AppendSlotRowPrefix(b []byte, slot uint16) []byte {
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, slot), TypeDedupe)
 }

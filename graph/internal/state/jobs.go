@@ -152,6 +152,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 		if _, err := jr.counters.removeVertex(v, maxStepRows); err != nil { // applyEnd removes the rest.
 			return res, err
 		}
+		jr.recordDeletion(v, &mark)
 		err = jr.rememberJob(v, &mark, mark.StartTime)
 	}
 	if err != nil {
@@ -162,6 +163,14 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	mark.Total = mark.Done + n
 	jr.setAndLog(v, mark)
 	return codec.MarkResult{Job: mark.Describe(v)}, err
+}
+
+// recordDeletion stores the lasting record of a deletion that starts. The change log omits it, because a replay
+// derives it from the mark.
+func (jr *jobRunner) recordDeletion(v graph.Vertex, mark *codec.Mark) {
+	if jr.meta.featureLevel >= graph.DeletionRecordLevel {
+		jr.marks.deletions = append(jr.marks.deletions, codec.DeletionRow(v, mark.StartTime))
+	}
 }
 
 // logRedundantRequest logs a deletion or clear whose work the running job already does. An undo of that job must

@@ -20,6 +20,8 @@ type markSet struct {
 	dirty    map[graph.Vertex]struct{}
 	filter   markFilter
 	jobs     runningJobs
+	// deletions holds the unwritten results of codec.DeletionRow. Their vertices are in dirty.
+	deletions []kv.Row
 }
 
 // runningJobs indexes the marks that have a running job, because hidden vertices can be numerous.
@@ -162,7 +164,9 @@ func (ms *markSet) write(b kv.Batch) (err error) {
 		}
 	}
 	clear(ms.dirty)
-	return nil
+
+	defer reset(&ms.deletions)
+	return setRows(b, ms.deletions)
 }
 
 func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {

@@ -169,6 +169,10 @@ func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 			return err
 		}
 	}
+	if mark.State == graph.VertexDeleting {
+		jr.recordDeletion(v, &mark)
+	}
+
 	mark.LastRequest = 0 // The position belongs to the archived cluster.
 	jr.marks.set(v, mark)
 	return nil

@@ -100,9 +100,10 @@ type GraphClient interface {
 	GetTotals(ctx context.Context, in *GetTotalsRequest, opts ...grpc.CallOption) (*GetTotalsResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
-	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
+	// DeleteVertex, HideVertex and UnhideVertex start a background job and do not wait for its end. Use
 	// GetVertexJob or ListJobs to follow the progress. While a deletion runs, new edges of the vertex
-	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
+	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again. In a cluster,
+	// DeleteVertex returns once all nodes reject those edges, which takes 1.5 seconds.
 	//
 	// Each of these calls takes one vertex or a list. If it has reached only a part of a list, it fails
 	// with OUTCOME_UNKNOWN, and a retry starts the rest.
@@ -437,9 +438,10 @@ type GraphServer interface {
 	GetTotals(context.Context, *GetTotalsRequest) (*GetTotalsResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
-	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
+	// DeleteVertex, HideVertex and UnhideVertex start a background job and do not wait for its end. Use
 	// GetVertexJob or ListJobs to follow the progress. While a deletion runs, new edges of the vertex
-	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
+	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again. In a cluster,
+	// DeleteVertex returns once all nodes reject those edges, which takes 1.5 seconds.
 	//
 	// Each of these calls takes one vertex or a list. If it has reached only a part of a list, it fails
 	// with OUTCOME_UNKNOWN, and a retry starts the rest.

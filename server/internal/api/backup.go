@@ -25,6 +25,8 @@ type backupService struct {
 	backup      backend.Backup
 	cluster     backend.Cluster
 	logs        changeLogReader
+	jobs        vertexJobRunner
+	schemas     schemaSyncer
 	changes     *changeService
 	schema      schemaFunc
 	owners      func() graph.Owners

@@ -85,23 +85,13 @@ func (s *graphService) changeVertices(
 	ctx context.Context, op graph.VertexOp, sel vertexSelection, writer *pb.WriterCall,
 ) (*pb.VertexJob, error) {
 	return s.runJobs(ctx, sel, writer, func(sc schemaCodec) ([]graph.JobRequest, error) {
-		remembered := op == graph.VertexDelete && slices.ContainsFunc(sel.types(), sc.remembersDeletion)
-		create := op == graph.VertexHide || remembered || writer != nil
+		create := op != graph.VertexUnhide || writer != nil
 		return sel.decode(sc.creating(create), graph.JobRequest{Op: op})
 	})
 }
 
-// remembersDeletion reports whether the deletion of a vertex of the named type matters even if it has no data.
-func (sc schemaCodec) remembersDeletion(vertexType string) bool {
-	t, _ := sc.VertexType(vertexType)
-	hasTombstones := slices.ContainsFunc(sc.EdgeTypes(), func(d *graph.EdgeTypeDef) bool {
-		return d.ConflictWindow > 0 && (d.From == t || d.To == t)
-	})
-	return hasTombstones || hasDroppedNamesake(sc, vertexType)
-}
-
 // hasDroppedNamesake reports whether a vertex type has the name of a dropped one. An undo of that drop must know of
-// a vertex's deletion, even if the new type has never had that vertex.
+// a clear, even if the new type has never had that vertex.
 func hasDroppedNamesake(sc schemaCodec, vertexType string) bool {
 	return slices.Contains(sc.DroppedSince(0), "vertex type "+vertexType)
 }
@@ -119,14 +109,6 @@ type vertexRequest interface {
 
 func selectionOf(req vertexRequest) vertexSelection {
 	return vertexSelection{one: req.GetVertex(), list: req.GetVertices()}
-}
-
-// types returns the distinct names of the vertices' types.
-func (sel vertexSelection) types() []string {
-	if sel.list == nil {
-		return []string{sel.one.GetType()}
-	}
-	return slices.Compact(slices.Sorted(slices.Values(sel.list.GetTypes())))
 }
 
 // decode returns a copy of req for each vertex.
@@ -156,7 +138,7 @@ func (sel vertexSelection) decode(sc schemaCodec, req graph.JobRequest) (reqs []
 
 // runJobs runs the operations that decode returns, except on vertices with an unknown string ID. decode must
 // create the IDs if the operation affects later writes. Even a vertex without data must be marked as
-// hidden, or get the tombstones that defeat late adds. A call with a writer must always reach the shard,
+// hidden or deleted, or get the tombstones that defeat late adds. A call with a writer must always reach the shard,
 // which would otherwise apply a delayed attempt once the vertex has data.
 func (s *graphService) runJobs(
 	ctx context.Context, sel vertexSelection, writer *pb.WriterCall,

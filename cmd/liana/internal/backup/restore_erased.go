@@ -33,14 +33,14 @@ func (f *restoreFlags) deletionsToRepeat(
 		return nil, nil
 	}
 	if p.isLatest { // Its last segment can have the first changes after it.
-		return findDeletions(ctx, env, repo, p, []backup.Chain{p.chain})
+		return findDeletions(ctx, env, repo, []backup.Chain{p.chain}, p.time, p.lacks)
 	}
 
 	chains, err := repo.ChainsFrom(ctx, p.ClusterID)
 	if err != nil {
 		return nil, err
 	}
-	deletions, err := findDeletions(ctx, env, repo, p, chains)
+	deletions, err := findDeletions(ctx, env, repo, chains, p.time, p.lacks)
 	if err != nil {
 		return nil, err
 	}
@@ -53,14 +53,16 @@ func (f *restoreFlags) deletionsToRepeat(
 		cli.FormatTime(p.time), cli.Plural(len(deletions), "such deletion"), listDeletions(ctx, repo, p, deletions))
 }
 
-// findDeletions returns the last deletion of each vertex that the chains have and p lacks, oldest first.
+// findDeletions returns the last deletion of each vertex that isWanted accepts, oldest first. It reads the segments of
+// the chains that can have changes after the time since.
 func findDeletions(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, p RestorePoint, chains []backup.Chain,
+	ctx context.Context, env *cli.Env, repo *backup.Repository, chains []backup.Chain, since int64,
+	isWanted func(*backup.Segment, *restore.Change) bool,
 ) ([]restore.Deletion, error) {
 	var segments []backup.SegmentInfo
 	seen := map[string]bool{} // Chains that have forked share segments.
 	for _, s := range slices.Concat(chains...) {
-		if !seen[s.ID] && s.Time >= p.time-segmentLead {
+		if !seen[s.ID] && s.Time >= since-segmentLead {
 			segments = append(segments, s)
 		}
 		seen[s.ID] = true
@@ -73,9 +75,8 @@ func findDeletions(
 		}
 
 		return restore.ForEachChange(s.Rows, func(c *restore.Change) error {
-			// A request can join a job that had started by then, and that the restore continues anyway.
 			d, ok := c.Deletion()
-			if ok && min(c.CommitTime, d.Time) > p.timeOf(c.Slot) && d.Time > byVertex[d.Vertex].Time {
+			if ok && isWanted(s, c) && d.Time > byVertex[d.Vertex].Time {
 				byVertex[d.Vertex] = d
 			}
 			return nil
@@ -91,6 +92,12 @@ func findDeletions(
 
 	byTime := func(a, b restore.Deletion) int { return cmp.Compare(a.Time, b.Time) }
 	return slices.SortedFunc(maps.Values(byVertex), byTime), nil
+}
+
+// lacks reports whether the deletion c followed p.
+func (p RestorePoint) lacks(_ *backup.Segment, c *restore.Change) bool {
+	// A request can join a job that had started by then, and that the restore continues anyway.
+	return min(c.CommitTime, c.Job.StartTime) > p.timeOf(c.Slot)
 }
 
 // timeOf returns the commit time up to which p has the changes of a slot.

@@ -148,10 +148,14 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 	add("Back up and recover",
 		backup.NewCommand, backup.NewRestoreCommand, backup.NewUndoCommand)
 	add("Operate the cluster",
-		admin.NewClusterCommand, admin.NewCacheCommand, admin.NewSinkCommand)
+		newClusterCommand, admin.NewCacheCommand, admin.NewSinkCommand)
 	add("Monitor and troubleshoot",
 		admin.NewStatusCommand, data.NewJobsCommand, admin.NewCheckCommand, admin.NewDebugCommand)
 	root.AddCommand(newVersionCommand(env))
+}
+
+func newClusterCommand(env *cli.Env) *cobra.Command {
+	return admin.NewClusterCommand(env, backup.LostDeletions{})
 }
 
 func checkRootFlags(cmd *cobra.Command, env *cli.Env, format string) error {

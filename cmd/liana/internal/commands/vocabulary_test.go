@@ -25,6 +25,7 @@ var sharedMeanings = map[string]string{
 	"expire-at":       "the time at which the written item expires",
 	"full":            "read all data instead of a part",
 	"in":              "incoming instead of outgoing edges",
+	"keep-erased":     "deleted vertices stay deleted",
 	"label":           "a label of an edge",
 	"limit":           "the maximum number of items in a result",
 	"max-edges":       "the maximum number of edges that a query reads",

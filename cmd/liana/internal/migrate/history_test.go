@@ -127,7 +127,10 @@ func promoteStopped(t *testing.T, nodes []*clitest.Process) {
 	nodes[1].Kill()
 	nodes[2].Kill()
 	nodes[0].Launch(t)
-	nodes[0].Await("cluster promote --yes --lost "+strings.Join(lost, ","), "has been recovered")
+
+	// With a backup service, the command also asks for its location.
+	const promoted = "error:.*again with --backup|has been recovered"
+	nodes[0].Await("cluster promote --yes --lost "+strings.Join(lost, ","), promoted)
 	nodes[0].WaitReady(t)
 }
 

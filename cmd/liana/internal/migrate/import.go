@@ -54,6 +54,10 @@ func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) 
 		"directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
 	flags.BoolVar(&f.SkipExpired, "skip-expired", false,
 		"skip the edges that are older than the ttl of their type (default: reject them)")
+	flags.BoolVar(&f.KeepErased, "keep-erased", false,
+		"skip the rows of vertices that have been deleted since (default: reject them)")
+	flags.BoolVar(&f.RestoreErased, "restore-erased", false,
+		"bring back vertices that have been deleted, with their edges")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -171,6 +172,7 @@ func TestImportAddsOnceIfResponsesAreLost(t *testing.T) {
 	counters := &forgetfulCounters{CountersClient: lianav1.NewCountersClient(conn)}
 	target := datasource.Target{
 		Graph: lianav1.NewGraphClient(conn), Admin: lianav1.NewAdminClient(conn), Counters: counters,
+		Backup:  toolsv1.NewBackupClient(conn),
 		History: &cli.History{Changes: lianav1.NewChangesClient(conn), Timeout: time.Minute},
 	}
 	opts := importer.Options{

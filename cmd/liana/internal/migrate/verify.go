@@ -58,8 +58,7 @@ application that writes each edge to the source and then to Liana. Do not use it
 same type also come from elsewhere. To continue an interrupted repair, run the same command again.
 
 A row whose vertex has been deleted is reported instead of repaired, unless it is newer than the
-deletion or you add --restore-erased. The repair finds deletions in the change log, for which it
-needs the admin role.
+deletion or you add --restore-erased.
 
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir,
 and prints the command that imports them again. --repair --dry-run changes nothing.

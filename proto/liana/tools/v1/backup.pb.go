@@ -943,6 +943,246 @@ func (x *DecodeChangesRequest) GetRows() [][]byte {
 	return nil
 }
 
+// InternalVertices lists 1 to 10,000 vertices by the numbers that storage uses, in parallel arrays.
+type InternalVertices struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Types         []uint32               `protobuf:"varint,1,rep,packed,name=types,proto3" json:"types,omitempty"`
+	Ids           []uint64               `protobuf:"varint,2,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InternalVertices) Reset() {
+	*x = InternalVertices{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InternalVertices) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InternalVertices) ProtoMessage() {}
+
+func (x *InternalVertices) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InternalVertices.ProtoReflect.Descriptor instead.
+func (*InternalVertices) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *InternalVertices) GetTypes() []uint32 {
+	if x != nil {
+		return x.Types
+	}
+	return nil
+}
+
+func (x *InternalVertices) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type GetDeletionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Vertices      *InternalVertices      `protobuf:"bytes,1,opt,name=vertices,proto3" json:"vertices,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDeletionsRequest) Reset() {
+	*x = GetDeletionsRequest{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDeletionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDeletionsRequest) ProtoMessage() {}
+
+func (x *GetDeletionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDeletionsRequest.ProtoReflect.Descriptor instead.
+func (*GetDeletionsRequest) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *GetDeletionsRequest) GetVertices() *InternalVertices {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
+type GetDeletionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For each vertex, the start of its last deletion in microseconds since the Unix epoch, or 0.
+	Times         []int64 `protobuf:"varint,1,rep,packed,name=times,proto3" json:"times,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDeletionsResponse) Reset() {
+	*x = GetDeletionsResponse{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDeletionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDeletionsResponse) ProtoMessage() {}
+
+func (x *GetDeletionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDeletionsResponse.ProtoReflect.Descriptor instead.
+func (*GetDeletionsResponse) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *GetDeletionsResponse) GetTimes() []int64 {
+	if x != nil {
+		return x.Times
+	}
+	return nil
+}
+
+type RepeatDeletionsRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Vertices *InternalVertices      `protobuf:"bytes,1,opt,name=vertices,proto3" json:"vertices,omitempty"`
+	// For each vertex, the start of its deletion in microseconds since the Unix epoch.
+	Times         []int64 `protobuf:"varint,2,rep,packed,name=times,proto3" json:"times,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepeatDeletionsRequest) Reset() {
+	*x = RepeatDeletionsRequest{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepeatDeletionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepeatDeletionsRequest) ProtoMessage() {}
+
+func (x *RepeatDeletionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepeatDeletionsRequest.ProtoReflect.Descriptor instead.
+func (*RepeatDeletionsRequest) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *RepeatDeletionsRequest) GetVertices() *InternalVertices {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
+func (x *RepeatDeletionsRequest) GetTimes() []int64 {
+	if x != nil {
+		return x.Times
+	}
+	return nil
+}
+
+type RepeatDeletionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of deletions that the call has started.
+	Repeated      uint32 `protobuf:"varint,1,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepeatDeletionsResponse) Reset() {
+	*x = RepeatDeletionsResponse{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepeatDeletionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepeatDeletionsResponse) ProtoMessage() {}
+
+func (x *RepeatDeletionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepeatDeletionsResponse.ProtoReflect.Descriptor instead.
+func (*RepeatDeletionsResponse) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *RepeatDeletionsResponse) GetRepeated() uint32 {
+	if x != nil {
+		return x.Repeated
+	}
+	return 0
+}
+
 var File_liana_tools_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_tools_v1_backup_proto_rawDesc = "" +
@@ -1018,7 +1258,19 @@ const file_liana_tools_v1_backup_proto_rawDesc = "" +
 	" \x01(\tR\frestoredFrom\"Z\n" +
 	"\x14DecodeChangesRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.liana.v1.WatchRequestR\x06filter\x12\x12\n" +
-	"\x04rows\x18\x02 \x03(\fR\x04rows2\xe8\x04\n" +
+	"\x04rows\x18\x02 \x03(\fR\x04rows\":\n" +
+	"\x10InternalVertices\x12\x14\n" +
+	"\x05types\x18\x01 \x03(\rR\x05types\x12\x10\n" +
+	"\x03ids\x18\x02 \x03(\x04R\x03ids\"S\n" +
+	"\x13GetDeletionsRequest\x12<\n" +
+	"\bvertices\x18\x01 \x01(\v2 .liana.tools.v1.InternalVerticesR\bvertices\",\n" +
+	"\x14GetDeletionsResponse\x12\x14\n" +
+	"\x05times\x18\x01 \x03(\x03R\x05times\"l\n" +
+	"\x16RepeatDeletionsRequest\x12<\n" +
+	"\bvertices\x18\x01 \x01(\v2 .liana.tools.v1.InternalVerticesR\bvertices\x12\x14\n" +
+	"\x05times\x18\x02 \x03(\x03R\x05times\"5\n" +
+	"\x17RepeatDeletionsResponse\x12\x1a\n" +
+	"\brepeated\x18\x01 \x01(\rR\brepeated2\xbd\x06\n" +
 	"\x06Backup\x12`\n" +
 	"\vBeginBackup\x12\".liana.tools.v1.BeginBackupRequest\x1a#.liana.tools.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12]\n" +
 	"\n" +
@@ -1026,7 +1278,10 @@ const file_liana_tools_v1_backup_proto_rawDesc = "" +
 	"\x10RenewBackupLease\x12'.liana.tools.v1.RenewBackupLeaseRequest\x1a(.liana.tools.v1.RenewBackupLeaseResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12c\n" +
 	"\fRecordBackup\x12#.liana.tools.v1.RecordBackupRequest\x1a$.liana.tools.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12k\n" +
 	"\x0eReadChangeLogs\x12%.liana.tools.v1.ReadChangeLogsRequest\x1a&.liana.tools.v1.ReadChangeLogsResponse\"\b\u0083\x1c\x04\b\x04\x10\x050\x01\x12Z\n" +
-	"\rDecodeChanges\x12$.liana.tools.v1.DecodeChangesRequest\x1a\x17.liana.v1.WatchResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01B7Z5github.com/lianadb/liana/proto/liana/tools/v1;toolsv1b\x06proto3"
+	"\rDecodeChanges\x12$.liana.tools.v1.DecodeChangesRequest\x1a\x17.liana.v1.WatchResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12c\n" +
+	"\fGetDeletions\x12#.liana.tools.v1.GetDeletionsRequest\x1a$.liana.tools.v1.GetDeletionsResponse\"\b\u0083\x1c\x04\b\x01\x10\x05\x12n\n" +
+	"\x0fRepeatDeletions\x12&.liana.tools.v1.RepeatDeletionsRequest\x1a'.liana.tools.v1.RepeatDeletionsResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01B7Z5github.com/lianadb/liana/proto/liana/tools/v1;toolsv1b\x06proto3"
 
 var (
 	file_liana_tools_v1_backup_proto_rawDescOnce sync.Once
@@ -1040,7 +1295,7 @@ func file_liana_tools_v1_backup_proto_rawDescGZIP() []byte {
 	return file_liana_tools_v1_backup_proto_rawDescData
 }
 
-var file_liana_tools_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_liana_tools_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_liana_tools_v1_backup_proto_goTypes = []any{
 	(*BeginBackupRequest)(nil),       // 0: liana.tools.v1.BeginBackupRequest
 	(*BeginBackupResponse)(nil),      // 1: liana.tools.v1.BeginBackupResponse
@@ -1055,31 +1310,42 @@ var file_liana_tools_v1_backup_proto_goTypes = []any{
 	(*ReadChangeLogsRequest)(nil),    // 10: liana.tools.v1.ReadChangeLogsRequest
 	(*ReadChangeLogsResponse)(nil),   // 11: liana.tools.v1.ReadChangeLogsResponse
 	(*DecodeChangesRequest)(nil),     // 12: liana.tools.v1.DecodeChangesRequest
-	(*v1.WatchRequest)(nil),          // 13: liana.v1.WatchRequest
-	(*v1.WatchResponse)(nil),         // 14: liana.v1.WatchResponse
+	(*InternalVertices)(nil),         // 13: liana.tools.v1.InternalVertices
+	(*GetDeletionsRequest)(nil),      // 14: liana.tools.v1.GetDeletionsRequest
+	(*GetDeletionsResponse)(nil),     // 15: liana.tools.v1.GetDeletionsResponse
+	(*RepeatDeletionsRequest)(nil),   // 16: liana.tools.v1.RepeatDeletionsRequest
+	(*RepeatDeletionsResponse)(nil),  // 17: liana.tools.v1.RepeatDeletionsResponse
+	(*v1.WatchRequest)(nil),          // 18: liana.v1.WatchRequest
+	(*v1.WatchResponse)(nil),         // 19: liana.v1.WatchResponse
 }
 var file_liana_tools_v1_backup_proto_depIdxs = []int32{
 	2,  // 0: liana.tools.v1.BeginBackupResponse.shards:type_name -> liana.tools.v1.BackupShard
 	9,  // 1: liana.tools.v1.ReadChangeLogsRequest.positions:type_name -> liana.tools.v1.ChangeLogPosition
 	9,  // 2: liana.tools.v1.ReadChangeLogsResponse.positions:type_name -> liana.tools.v1.ChangeLogPosition
-	13, // 3: liana.tools.v1.DecodeChangesRequest.filter:type_name -> liana.v1.WatchRequest
-	0,  // 4: liana.tools.v1.Backup.BeginBackup:input_type -> liana.tools.v1.BeginBackupRequest
-	3,  // 5: liana.tools.v1.Backup.ReadBackup:input_type -> liana.tools.v1.ReadBackupRequest
-	5,  // 6: liana.tools.v1.Backup.RenewBackupLease:input_type -> liana.tools.v1.RenewBackupLeaseRequest
-	7,  // 7: liana.tools.v1.Backup.RecordBackup:input_type -> liana.tools.v1.RecordBackupRequest
-	10, // 8: liana.tools.v1.Backup.ReadChangeLogs:input_type -> liana.tools.v1.ReadChangeLogsRequest
-	12, // 9: liana.tools.v1.Backup.DecodeChanges:input_type -> liana.tools.v1.DecodeChangesRequest
-	1,  // 10: liana.tools.v1.Backup.BeginBackup:output_type -> liana.tools.v1.BeginBackupResponse
-	4,  // 11: liana.tools.v1.Backup.ReadBackup:output_type -> liana.tools.v1.ReadBackupResponse
-	6,  // 12: liana.tools.v1.Backup.RenewBackupLease:output_type -> liana.tools.v1.RenewBackupLeaseResponse
-	8,  // 13: liana.tools.v1.Backup.RecordBackup:output_type -> liana.tools.v1.RecordBackupResponse
-	11, // 14: liana.tools.v1.Backup.ReadChangeLogs:output_type -> liana.tools.v1.ReadChangeLogsResponse
-	14, // 15: liana.tools.v1.Backup.DecodeChanges:output_type -> liana.v1.WatchResponse
-	10, // [10:16] is the sub-list for method output_type
-	4,  // [4:10] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	18, // 3: liana.tools.v1.DecodeChangesRequest.filter:type_name -> liana.v1.WatchRequest
+	13, // 4: liana.tools.v1.GetDeletionsRequest.vertices:type_name -> liana.tools.v1.InternalVertices
+	13, // 5: liana.tools.v1.RepeatDeletionsRequest.vertices:type_name -> liana.tools.v1.InternalVertices
+	0,  // 6: liana.tools.v1.Backup.BeginBackup:input_type -> liana.tools.v1.BeginBackupRequest
+	3,  // 7: liana.tools.v1.Backup.ReadBackup:input_type -> liana.tools.v1.ReadBackupRequest
+	5,  // 8: liana.tools.v1.Backup.RenewBackupLease:input_type -> liana.tools.v1.RenewBackupLeaseRequest
+	7,  // 9: liana.tools.v1.Backup.RecordBackup:input_type -> liana.tools.v1.RecordBackupRequest
+	10, // 10: liana.tools.v1.Backup.ReadChangeLogs:input_type -> liana.tools.v1.ReadChangeLogsRequest
+	12, // 11: liana.tools.v1.Backup.DecodeChanges:input_type -> liana.tools.v1.DecodeChangesRequest
+	14, // 12: liana.tools.v1.Backup.GetDeletions:input_type -> liana.tools.v1.GetDeletionsRequest
+	16, // 13: liana.tools.v1.Backup.RepeatDeletions:input_type -> liana.tools.v1.RepeatDeletionsRequest
+	1,  // 14: liana.tools.v1.Backup.BeginBackup:output_type -> liana.tools.v1.BeginBackupResponse
+	4,  // 15: liana.tools.v1.Backup.ReadBackup:output_type -> liana.tools.v1.ReadBackupResponse
+	6,  // 16: liana.tools.v1.Backup.RenewBackupLease:output_type -> liana.tools.v1.RenewBackupLeaseResponse
+	8,  // 17: liana.tools.v1.Backup.RecordBackup:output_type -> liana.tools.v1.RecordBackupResponse
+	11, // 18: liana.tools.v1.Backup.ReadChangeLogs:output_type -> liana.tools.v1.ReadChangeLogsResponse
+	19, // 19: liana.tools.v1.Backup.DecodeChanges:output_type -> liana.v1.WatchResponse
+	15, // 20: liana.tools.v1.Backup.GetDeletions:output_type -> liana.tools.v1.GetDeletionsResponse
+	17, // 21: liana.tools.v1.Backup.RepeatDeletions:output_type -> liana.tools.v1.RepeatDeletionsResponse
+	14, // [14:22] is the sub-list for method output_type
+	6,  // [6:14] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_liana_tools_v1_backup_proto_init() }
@@ -1093,7 +1359,7 @@ func file_liana_tools_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_tools_v1_backup_proto_rawDesc), len(file_liana_tools_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

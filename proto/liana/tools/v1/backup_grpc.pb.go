@@ -26,6 +26,8 @@ const (
 	Backup_RecordBackup_FullMethodName     = "/liana.tools.v1.Backup/RecordBackup"
 	Backup_ReadChangeLogs_FullMethodName   = "/liana.tools.v1.Backup/ReadChangeLogs"
 	Backup_DecodeChanges_FullMethodName    = "/liana.tools.v1.Backup/DecodeChanges"
+	Backup_GetDeletions_FullMethodName     = "/liana.tools.v1.Backup/GetDeletions"
+	Backup_RepeatDeletions_FullMethodName  = "/liana.tools.v1.Backup/RepeatDeletions"
 )
 
 // BackupClient is the client API for Backup service.
@@ -53,6 +55,12 @@ type BackupClient interface {
 	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
 	// the cluster, because the rows hold numbers instead of type names and string IDs.
 	DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.WatchResponse], error)
+	// Returns when each vertex was last deleted, so that a tool does not bring back its data. The cluster
+	// remembers the deletions that start at feature level 2 or later.
+	GetDeletions(ctx context.Context, in *GetDeletionsRequest, opts ...grpc.CallOption) (*GetDeletionsResponse, error)
+	// Starts those deletions from the change archive that the cluster has lost. It leaves a vertex alone if
+	// the cluster remembers that deletion or a later one.
+	RepeatDeletions(ctx context.Context, in *RepeatDeletionsRequest, opts ...grpc.CallOption) (*RepeatDeletionsResponse, error)
 }
 
 type backupClient struct {
@@ -141,6 +149,26 @@ func (c *backupClient) DecodeChanges(ctx context.Context, in *DecodeChangesReque
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Backup_DecodeChangesClient = grpc.ServerStreamingClient[v1.WatchResponse]
 
+func (c *backupClient) GetDeletions(ctx context.Context, in *GetDeletionsRequest, opts ...grpc.CallOption) (*GetDeletionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetDeletionsResponse)
+	err := c.cc.Invoke(ctx, Backup_GetDeletions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *backupClient) RepeatDeletions(ctx context.Context, in *RepeatDeletionsRequest, opts ...grpc.CallOption) (*RepeatDeletionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RepeatDeletionsResponse)
+	err := c.cc.Invoke(ctx, Backup_RepeatDeletions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // BackupServer is the server API for Backup service.
 // All implementations must embed UnimplementedBackupServer
 // for forward compatibility.
@@ -166,6 +194,12 @@ type BackupServer interface {
 	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
 	// the cluster, because the rows hold numbers instead of type names and string IDs.
 	DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[v1.WatchResponse]) error
+	// Returns when each vertex was last deleted, so that a tool does not bring back its data. The cluster
+	// remembers the deletions that start at feature level 2 or later.
+	GetDeletions(context.Context, *GetDeletionsRequest) (*GetDeletionsResponse, error)
+	// Starts those deletions from the change archive that the cluster has lost. It leaves a vertex alone if
+	// the cluster remembers that deletion or a later one.
+	RepeatDeletions(context.Context, *RepeatDeletionsRequest) (*RepeatDeletionsResponse, error)
 	mustEmbedUnimplementedBackupServer()
 }
 
@@ -193,6 +227,12 @@ func (UnimplementedBackupServer) ReadChangeLogs(*ReadChangeLogsRequest, grpc.Ser
 }
 func (UnimplementedBackupServer) DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[v1.WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method DecodeChanges not implemented")
+}
+func (UnimplementedBackupServer) GetDeletions(context.Context, *GetDeletionsRequest) (*GetDeletionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDeletions not implemented")
+}
+func (UnimplementedBackupServer) RepeatDeletions(context.Context, *RepeatDeletionsRequest) (*RepeatDeletionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RepeatDeletions not implemented")
 }
 func (UnimplementedBackupServer) mustEmbedUnimplementedBackupServer() {}
 func (UnimplementedBackupServer) testEmbeddedByValue()                {}
@@ -309,6 +349,42 @@ func _Backup_DecodeChanges_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Backup_DecodeChangesServer = grpc.ServerStreamingServer[v1.WatchResponse]
 
+func _Backup_GetDeletions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDeletionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServer).GetDeletions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Backup_GetDeletions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServer).GetDeletions(ctx, req.(*GetDeletionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Backup_RepeatDeletions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RepeatDeletionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServer).RepeatDeletions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Backup_RepeatDeletions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServer).RepeatDeletions(ctx, req.(*RepeatDeletionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Backup_ServiceDesc is the grpc.ServiceDesc for Backup service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -331,6 +407,14 @@ var Backup_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RecordBackup",
 			Handler:    _Backup_RecordBackup_Handler,
+		},
+		{
+			MethodName: "GetDeletions",
+			Handler:    _Backup_GetDeletions_Handler,
+		},
+		{
+			MethodName: "RepeatDeletions",
+			Handler:    _Backup_RepeatDeletions_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

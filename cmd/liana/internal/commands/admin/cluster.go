@@ -21,13 +21,13 @@ import (
 )
 
 // NewClusterCommand returns the command "liana cluster".
-func NewClusterCommand(env *cli.Env) *cobra.Command {
+func NewClusterCommand(env *cli.Env, deletions DeletionRepeater) *cobra.Command {
 	return cmdutil.NewGroup("cluster", "Manage nodes, replicas and shards",
 		newClusterInitCommand(env), newClusterStatusCommand(env), newClusterJoinCommand(env),
 		newClusterDrainCommand(env), newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterWaitBalancedCommand(env), newClusterSplitCommand(env),
-		newClusterReplicationCommand(env), newClusterSwitchCommand(env), newClusterPromoteCommand(env),
-		newResetClockCommand(env))
+		newClusterReplicationCommand(env), newClusterSwitchCommand(env),
+		newClusterPromoteCommand(env, deletions), newResetClockCommand(env))
 }
 
 func getCluster(ctx context.Context, env *cli.Env) (*lianav1.GetClusterResponse, error) {

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -20,8 +22,16 @@ import (
 // promoteTimeout limits the wait for a promotion. It allows for one attempt that times out, and a second one.
 const promoteTimeout = 2 * time.Minute
 
-func newClusterPromoteCommand(env *cli.Env) *cobra.Command {
+// A DeletionRepeater repeats the deletions of vertices that a promotion has lost. See backup.LostDeletions for its
+// methods.
+type DeletionRepeater interface {
+	AddFlags(cmd *cobra.Command)
+	Repeat(cmd *cobra.Command, env *cli.Env, location string, promotion *lianav1.PromoteRegionResponse) (int, error)
+}
+
+func newClusterPromoteCommand(env *cli.Env, deletions DeletionRepeater) *cobra.Command {
 	var lost []string
+	var location string
 	cmd := &cobra.Command{
 		Use:   "promote",
 		Short: "Continue without a lost primary region, or without a lost quorum",
@@ -35,9 +45,12 @@ the lost nodes are lost. Without --yes, the command only shows the last change t
 The lost nodes may only be cut off, and then accept writes until they meet the survivors. Move your
 application's traffic away from them first. The survivors are unavailable for a few seconds.
 
+With --backup, the command then deletes the vertices whose deletions only the change archive has. If
+the cluster has a backup service and that flag is missing, it promotes, but exits with code 3.
+
 It is safe to run the command again after any interruption, on any survivor.`,
 		Example: `  liana cluster promote --addr west1:7400
-  liana cluster promote --addr west1:7400 --yes
+  liana cluster promote --addr west1:7400 --backup s3://backups/liana --yes
   liana cluster promote --addr db1:7400 --lost 3f2a9c1e,77aa04d2 --yes`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -51,15 +64,55 @@ It is safe to run the command again after any interruption, on any survivor.`,
 				return err
 			}
 
-			return env.Out.Message(resp, func(w io.Writer) { printPromotion(w, resp) })
+			if err := env.Out.Message(resp, func(w io.Writer) { printPromotion(w, resp) }); err != nil {
+				return err
+			}
+			if !env.Yes {
+				return nil
+			}
+
+			// The promotion has succeeded, which a failure of this step must not hide.
+			if err := repeatDeletions(cmd, env, deletions, location, resp); err != nil {
+				err = fmt.Errorf("the cluster accepts writes, but deleted vertices may be back: %w", err)
+				return &cli.ExitError{Code: cli.ExitPartial, Err: err}
+			}
+			return nil
 		},
 	}
 
 	cmd.Flags().StringSliceVar(&lost, "lost", nil,
 		"give up these storage `NODES`, which do not respond; those of the old primary region may be omitted")
+	cmd.Flags().StringVar(&location, "backup", "",
+		"repeat the lost deletions of vertices that the change archive in this `LOCATION` has")
+	deletions.AddFlags(cmd)
 	cmdutil.AddYesFlag(cmd, env)
 	cmd.Flag("yes").Usage = "promote instead of showing a preview; this cannot be undone"
 	return cmd
+}
+
+// repeatDeletions repeats the deletions that a promotion has lost. Without a location, it returns an error if the
+// cluster has an archive that could tell them.
+func repeatDeletions(
+	cmd *cobra.Command, env *cli.Env, deletions DeletionRepeater, location string,
+	promotion *lianav1.PromoteRegionResponse,
+) error {
+	if location != "" {
+		repeated, err := deletions.Repeat(cmd, env, location, promotion)
+		if err != nil {
+			return fmt.Errorf("%w; correct that, and run the command again", err)
+		}
+		env.Logf("repeated %s from the archive", cli.Plural(repeated, "lost deletion"))
+		return nil
+	}
+
+	cluster, err := getCluster(cmd.Context(), env)
+	if err != nil {
+		return err
+	}
+	if cluster.GetHealth().GetRecoverable() != nil && cluster.GetLevel() >= graph.DeletionRecordLevel {
+		return errors.New("run the command again with --backup LOCATION, to repeat the deletions that the archive has")
+	}
+	return nil
 }
 
 // findLostNodes returns the IDs of the nodes with the given prefixes.

@@ -116,7 +116,7 @@ func (f *FakeServer) Serve(t *testing.T) string {
 	lianav1.RegisterCountersServer(server, f)
 	lianav1.RegisterAdminServer(server, f)
 	toolsv1.RegisterActivityServer(server, f)
-	toolsv1.RegisterBackupServer(server, emptyChangeLogs{})
+	toolsv1.RegisterBackupServer(server, noDeletions{})
 	if f.Changes == nil {
 		f.Changes = idleChangesServer{fake: f}
 	}

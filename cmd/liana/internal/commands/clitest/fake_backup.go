@@ -1,18 +1,18 @@
 package clitest
 
 import (
-	"google.golang.org/grpc"
+	"context"
 
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
-// emptyChangeLogs is the Backup service of a Fake, which logs no changes.
-type emptyChangeLogs struct {
+// noDeletions is the Backup service of a Fake, which remembers no deletions.
+type noDeletions struct {
 	toolsv1.UnimplementedBackupServer
 }
 
-func (emptyChangeLogs) ReadChangeLogs(
-	_ *toolsv1.ReadChangeLogsRequest, stream grpc.ServerStreamingServer[toolsv1.ReadChangeLogsResponse],
-) error {
-	return stream.Send(new(toolsv1.ReadChangeLogsResponse))
+func (noDeletions) GetDeletions(
+	_ context.Context, req *toolsv1.GetDeletionsRequest,
+) (*toolsv1.GetDeletionsResponse, error) {
+	return &toolsv1.GetDeletionsResponse{Times: make([]int64, len(req.GetVertices().GetIds()))}, nil
 }

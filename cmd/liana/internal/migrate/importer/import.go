@@ -38,6 +38,8 @@ type Options struct {
 	AllowEmptyPeriods bool
 	// SkipExpired skips the edges that are older than the ttl of their type, instead of rejecting them.
 	SkipExpired bool
+	// KeepErased skips the rows of deleted vertices, and RestoreErased imports them. They are rejected by default.
+	KeepErased, RestoreErased bool
 	// Confirm is called before the import first replaces stored data, which its argument describes. An error stops
 	// the import. Nil means that the user has consented in advance.
 	Confirm func(ctx context.Context, what string) error
@@ -59,6 +61,10 @@ func (o *Options) Validate() error {
 	}
 	if o.Mode == "bulk" && o.Rate > 0 {
 		return cli.Usagef("--rows-per-second: a bulk load has no rate limit; use --mode online")
+	}
+
+	if o.KeepErased && o.RestoreErased {
+		return cli.Usagef("--keep-erased and --restore-erased exclude each other")
 	}
 
 	if len(o.Add) > graph.MaxReceipt || !utf8.ValidString(o.Add) {
@@ -174,13 +180,22 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 	if err != nil {
 		return err
 	}
-	batches := &batcher{
+	var batches load.BatchSource = &batcher{
 		rows:         rows,
 		stopAtBadRow: r.stopAtBadRow,
 		skipExpired:  opts.SkipExpired,
 		rowsReplace:  r.overwriteRule(opts.Duplicates) != nil,
 		batchRows:    batchRows,
 		throttle:     load.NewThrottle(opts.Rate),
+	}
+	if !opts.RestoreErased {
+		batches = unerasedBatches{
+			source:      batches,
+			target:      r.target,
+			schema:      r.schema,
+			defaultTime: r.source.DefaultTime,
+			skip:        opts.KeepErased,
+		}
 	}
 
 	session, err := r.beginBulk(ctx, bulkType, opts)

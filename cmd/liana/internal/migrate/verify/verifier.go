@@ -40,7 +40,7 @@ type verifier struct {
 	// batch describes the edges that are being rechecked or repaired. See beginBatch.
 	batch  map[edgeID]*edgeState
 	saved  savedEdges
-	erased erasedVertices
+	schema *graph.Schema
 }
 
 // edgeState is what a verifier knows about the rows of one edge in its batch.

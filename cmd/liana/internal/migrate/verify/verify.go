@@ -147,9 +147,11 @@ func newVerifier(
 		report:      Report{Full: opts.Full, Differences: []Difference{}},
 	}
 
-	if _, err := datasource.Prepare(ctx, source, target, opts.Duplicates, pageRows); err != nil {
+	first, err := datasource.Prepare(ctx, source, target, opts.Duplicates, pageRows)
+	if err != nil {
 		return nil, err
 	}
+	v.schema = first.Schema
 	v.addTypes(info.Mappings)
 	v.tallies = make([]typeTally, len(v.types))
 	return v, nil

@@ -1,0 +1,77 @@
+package importer
+
+import (
+	"context"
+
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
+	"github.com/lianadb/liana/graph"
+)
+
+// unerasedBatches keeps an import from bringing back the data of deleted vertices. It asks the cluster about each
+// batch, so it also knows the deletions that happen during the import.
+type unerasedBatches struct {
+	source      load.BatchSource
+	target      datasource.Target
+	schema      *graph.Schema
+	defaultTime int64
+	skip        bool // skip such rows, instead of rejecting them
+}
+
+func (u unerasedBatches) Next(ctx context.Context) (*load.Batch, error) {
+	b, err := u.source.Next(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	edges := len(b.Mutations)
+	check := datasource.ErasureCheck{Schema: u.schema, DefaultTime: u.defaultTime}
+	for i, m := range b.Mutations {
+		check.AddEdge(i, m)
+	}
+	for i, c := range b.Counters {
+		check.AddCounter(edges+i, c.Ref)
+	}
+
+	erased, err := check.Run(ctx, u.target)
+	if err != nil {
+		return nil, err
+	}
+	if len(erased) == 0 {
+		return b, nil
+	}
+
+	all := *b
+	b.Mutations, b.RowNumbers, b.RowTexts, b.Counters = nil, nil, nil, nil
+	for i, m := range all.Mutations {
+		if vertex := erased[i]; vertex != "" {
+			u.omit(b, load.RejectedRow{Number: all.RowNumbers[i], Text: all.RowTexts[i]}, vertex)
+			continue
+		}
+		b.Mutations = append(b.Mutations, m)
+		b.RowNumbers = append(b.RowNumbers, all.RowNumbers[i])
+		b.RowTexts = append(b.RowTexts, all.RowTexts[i])
+	}
+
+	for i, c := range all.Counters {
+		if vertex := erased[edges+i]; vertex != "" {
+			u.omit(b, load.RejectedRow{Number: c.Number, Text: []byte(c.Key)}, vertex)
+			continue
+		}
+		b.Counters = append(b.Counters, c)
+	}
+	return b, nil
+}
+
+// omit records in b that a row is not imported, because the named vertex has been deleted.
+func (u unerasedBatches) omit(b *load.Batch, row load.RejectedRow, vertex string) {
+	if u.skip {
+		row.Reason = "skipped, because a vertex of the row has been deleted"
+		b.Vanished = append(b.Vanished, row)
+		return
+	}
+
+	row.Reason = vertex + " was deleted; add --keep-erased to omit the rows of deleted vertices, " +
+		"or --restore-erased to import them"
+	b.Rejected = append(b.Rejected, row)
+}
