@@ -76,7 +76,8 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 
 			// A shard reports a window or a derived counter that does not fit as the highest count.
 			metric, isMetric := r.meta.Schema().MetricByID(def.Vertex, def.Metric)
-			isSum := def.Periods != nil || isMetric && metric.Derived
+			isDerived := isMetric && metric.Derived
+			isSum := isDerived || def.Periods != nil
 			if isSum && len(entries) > 0 && entries[0].Count == math.MaxInt64 {
 				return graph.Ranking{}, fmt.Errorf("ranking %s: the window or the derived counter of a vertex is "+
 					"too large; correct or delete its metric: %w", def.Name, graph.ErrOverflow)

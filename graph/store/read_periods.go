@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -38,11 +37,11 @@ func (tx *readTxn) lookupPeriods(
 	}
 
 	var sum graph.Total
-	var overflow error
+	isOverflowed := false
 	err = v.ReadPeriods(ref, ps.Calendar, q.Periods, func(p graph.PeriodValue) {
 		sum.Add(p.Value)
 		result.Found = true
-		overflow = cmp.Or(overflow, v.Schema.CheckFits(&ref, p.Value))
+		isOverflowed = isOverflowed || v.Schema.IsOverflowed(&ref, p.Value)
 
 		if q.Kind == graph.LookupSeries {
 			fillSeries(p.Period)
@@ -50,8 +49,11 @@ func (tx *readTxn) lookupPeriods(
 			next = ps.Next(p.Period)
 		}
 	})
-	if err := cmp.Or(err, overflow); err != nil {
+	if err != nil {
 		return err
+	}
+	if isOverflowed {
+		return v.Schema.CheckFits(&ref, graph.Overflowed)
 	}
 	if q.Kind == graph.LookupSeries {
 		fillSeries(q.Periods.Until)

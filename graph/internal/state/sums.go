@@ -41,7 +41,8 @@ func (cs *counterSet) addToSum(c *graph.CounterRef, delta graph.Sum) (before int
 
 	before = wrapped - delta.Value
 	sum := graph.Sum{Value: before}.Plus(delta)
-	if cs.meta.featureLevel < graph.ExactSumsLevel || before != graph.Overflowed && sum.Wraps == 0 {
+	fits := before != graph.Overflowed && sum.Wraps == 0
+	if fits || cs.meta.featureLevel < graph.ExactSumsLevel {
 		return before, nil
 	}
 

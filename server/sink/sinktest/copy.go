@@ -239,7 +239,8 @@ func (c *Copy) applyCounter(from source, e *event) (consistent bool) {
 	}
 
 	// The steps by which a new derived counter has reached its first value have no events.
-	return e.Value == old+e.Delta || !existed && e.Cause == "DERIVED"
+	isFirstDerived := !existed && e.Cause == "DERIVED"
+	return isFirstDerived || e.Value == old+e.Delta
 }
 
 // Expire deletes the counters that have expired at now, in Unix microseconds. A consumer must do
