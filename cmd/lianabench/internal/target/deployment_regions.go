@@ -108,7 +108,8 @@ func (s *lianaServer) awaitIndexes(ctx context.Context, want map[uint32]uint64) 
 // Promote promotes the standby region. It returns the earliest time that the command shows as COMPLETE UNTIL for
 // a data shard.
 func (d *Deployment) Promote(ctx context.Context) (completeUntil time.Time, _ error) {
-	out, err := d.RunCLI(ctx, "cluster", "promote", "--yes", "--addr", d.standby.addr, "-o", "json")
+	out, err := d.RunCLI(ctx, "cluster", "promote", "--yes", "--backup", d.BackupDir(),
+		"--addr", d.standby.addr, "-o", "json")
 	if err != nil {
 		return time.Time{}, err
 	}
