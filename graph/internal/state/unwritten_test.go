@@ -78,7 +78,7 @@ func (b slowBatch) Commit(sync kv.Durability) error {
 }
 
 // startCommit writes the applied changes in the background, as a shard does.
-func startCommit(t *testing.T, m *state.Machine) {
+func startCommit(t testing.TB, m *state.Machine) {
 	t.Helper()
 	b := m.Store().Begin()
 	defer b.Close()
