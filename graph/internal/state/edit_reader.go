@@ -61,7 +61,8 @@ func (r *editReader) decodeGroup() {
 	for ; n < len(r.group) && r.left > 0; n++ {
 		codec.DecodeWriteID(&r.d, &r.id)
 		rest, e := r.d.Rest, &r.group[n]
-		if e.CounterEdit = codec.DecodeEdit(&r.d); r.d.Err != nil {
+		e.CounterEdit = codec.DecodeEdit(&r.d)
+		if r.d.Err != nil {
 			break
 		}
 
