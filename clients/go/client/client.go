@@ -158,6 +158,20 @@ type response interface{ GetToken() string }
 // rpc is a method of a generated stub.
 type rpc[Req any, Resp response] func(context.Context, Req, ...grpc.CallOption) (Resp, error)
 
+// rpcInto is like a method of a generated stub, but decodes each response into resp instead of a new message.
+func rpcInto[Req any, Resp response](conn *Conn, method string, resp Resp) rpc[Req, Resp] {
+	return func(ctx context.Context, req Req, _ ...grpc.CallOption) (Resp, error) {
+		if err := conn.Invoke(ctx, method, req, resp, stubOptions...); err != nil {
+			var none Resp
+			return none, err
+		}
+		return resp, nil
+	}
+}
+
+// stubOptions holds the options that a generated stub adds.
+var stubOptions = []grpc.CallOption{grpc.StaticMethod()}
+
 // read sets *field to the client's consistency options and then sends req. field must point to the
 // Consistency field of req.
 func read[Req any, Resp response](

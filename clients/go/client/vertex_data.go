@@ -26,32 +26,19 @@ type VertexData struct {
 }
 
 // Count returns the number of edges in the list Counts[i].
-func (d VertexData) Count(i int) int64 {
-	checkColumn(i, d.page.dense.Shape().Counts)
-	return d.page.dense.Counts(i).At(d.row)
-}
+func (d VertexData) Count(i int) int64 { return d.page.counts[i].At(d.row) }
 
 // Metric returns the value of Metrics[i].
-func (d VertexData) Metric(i int) int64 {
-	checkColumn(i, d.page.dense.Shape().Metrics)
-	return d.page.dense.Metrics(i).At(d.row)
-}
+func (d VertexData) Metric(i int) int64 { return d.page.metrics[i].At(d.row) }
 
 // MetricWindow returns the sum of MetricWindows[i].
 func (d VertexData) MetricWindow(i int) WindowSum {
-	periods := d.page.windows[i].Range
-	return WindowSum{Value: d.page.dense.Windows(i).At(d.row), Range: fromPeriodRange(periods)}
+	periods := fromPeriodRange(d.page.windows[i].Range)
+	return WindowSum{Value: d.page.dense.Windows(i).At(d.row), Range: periods}
 }
 
 // ViewerHas reports whether the viewer has an edge of the type ViewerEdges[i] to the vertex.
-func (d VertexData) ViewerHas(i int) bool {
-	if d.page.anonymousEdges > 0 {
-		checkColumn(i, d.page.anonymousEdges)
-		return false
-	}
-	checkColumn(i, d.page.dense.Shape().ViewerEdges)
-	return d.page.dense.Edges(i).Has(d.row)
-}
+func (d VertexData) ViewerHas(i int) bool { return d.page.exists[i].Has(d.row) }
 
 // ViewerEdge returns the details of the viewer's edge of the type ViewerEdges[i]. They are zero if there is no such
 // edge, or if the query did not set IncludeDetails.
@@ -94,13 +81,6 @@ func (d VertexData) NewestNeighbors(i int) []Vertex {
 	return convert(d.page.neighbors[i].Values[d.row].Vertices, fromVertex)
 }
 
-// checkColumn keeps a wrong index from reading the adjacent columns of another kind.
-func checkColumn(i, columns int) {
-	if uint(i) >= uint(columns) {
-		panic("liana: the index is out of range for its field of the VertexQuery")
-	}
-}
-
 // EdgeDetails holds the fields of an [Edge] other than its type and vertices.
 type EdgeDetails struct {
 	Time       time.Time
@@ -111,13 +91,13 @@ type EdgeDetails struct {
 
 // A vertexPage is a valid response to GetVertices. Its numbers are read in place.
 type vertexPage struct {
-	dense     pb.DensePage
-	labels    []labelColumn
-	edges     []pageEdge // the viewer's edges that have more details than a time, by ascending cell
-	windows   []*pb.WindowColumn
-	neighbors []*pb.NeighborsColumn
-	// anonymousEdges is the number of ViewerEdges if the query has no viewer. The response then lacks those columns.
-	anonymousEdges int
+	dense           pb.DensePage
+	counts, metrics []pb.DenseCells
+	exists          []pb.DenseBits // has the ViewerEdges even of an anonymous viewer
+	labels          []labelColumn
+	edges           []pageEdge // the viewer's edges that have more details than a time, by ascending cell
+	windows         []*pb.WindowColumn
+	neighbors       []*pb.NeighborsColumn
 }
 
 type labelColumn struct {
@@ -151,12 +131,13 @@ func newVertexPage(req *pb.GetVerticesRequest, resp *pb.GetVerticesResponse) (*v
 		return nil, fmt.Errorf("liana: %w", err)
 	}
 
-	p.labels = make([]labelColumn, shape.TopLabels)
-	for i := range p.labels {
-		c := &p.labels[i]
-		c.DenseLabels = p.dense.Labels(i)
-		c.names = labelNames(&c.DenseLabels)
-	}
+	p.counts = columns(shape.Counts, p.dense.Counts)
+	p.metrics = columns(shape.Metrics, p.dense.Metrics)
+	p.exists = columns(shape.ViewerEdges, p.dense.Edges)
+	p.labels = columns(shape.TopLabels, func(i int) labelColumn {
+		labels := p.dense.Labels(i)
+		return labelColumn{labels, labelNames(&labels)}
+	})
 
 	for column := 0; shape.Details && column < shape.ViewerEdges; column++ {
 		if err := p.decodeEdges(column); err != nil {
@@ -164,6 +145,15 @@ func newVertexPage(req *pb.GetVerticesRequest, resp *pb.GetVerticesResponse) (*v
 		}
 	}
 	return p, nil
+}
+
+// columns locates n columns of one kind, so that reading a cell takes only an index.
+func columns[C any](n int, column func(int) C) []C {
+	all := make([]C, n)
+	for i := range all {
+		all[i] = column(i)
+	}
+	return all
 }
 
 // labelNames returns the names of a column as strings that share their memory.
@@ -187,7 +177,7 @@ func labelNames(column *pb.DenseLabels) []string {
 
 // decodeEdges adds a column to p.edges. That cannot be left to VertexData.ViewerEdge, which has no way to fail.
 func (p *vertexPage) decodeEdges(column int) error {
-	exists, details := p.dense.Edges(column), p.dense.Details(column)
+	exists, details := p.exists[column], p.dense.Details(column)
 	for row := range p.dense.Shape().Rows {
 		if !exists.Has(row) {
 			continue

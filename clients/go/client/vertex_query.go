@@ -5,8 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"google.golang.org/grpc"
-
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -56,11 +54,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		return nil, err
 	}
 
-	invoke := func(
-		ctx context.Context, req *pb.GetVerticesRequest, _ ...grpc.CallOption,
-	) (*pb.GetVerticesResponse, error) {
-		return &m.response, c.conn.Invoke(ctx, pb.Graph_GetVertices_FullMethodName, req, &m.response, staticMethod...)
-	}
+	invoke := rpcInto[*pb.GetVerticesRequest](c.conn, pb.Graph_GetVertices_FullMethodName, &m.response)
 	resp, err := read(ctx, c, invoke, &m.request, &m.request.Consistency)
 	if err != nil {
 		return nil, err
@@ -70,7 +64,10 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	if err != nil {
 		return nil, err
 	}
-	page.anonymousEdges = len(q.ViewerEdges) - len(m.request.ViewerEdges)
+	if m.request.Viewer == nil {
+		none := make(pb.DenseBits, (len(vertices)+7)/8)
+		page.exists = slices.Repeat([]pb.DenseBits{none}, len(q.ViewerEdges))
+	}
 
 	data := make([]VertexData, len(vertices))
 	for i, v := range vertices {
@@ -78,9 +75,6 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	}
 	return data, nil
 }
-
-// staticMethod holds the options that a generated stub would add.
-var staticMethod = []grpc.CallOption{grpc.StaticMethod()}
 
 // pageMessages holds the messages of one call of GetVertices. They are reused, because a request has a dozen parts.
 type pageMessages struct {

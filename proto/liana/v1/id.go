@@ -3,6 +3,8 @@ package lianav1
 import (
 	"encoding/binary"
 	"math"
+	"math/bits"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -14,7 +16,9 @@ func FormatID(id uint64) string { return strconv.FormatUint(id, 10) }
 func FormatIDs(ids []uint64) []string {
 	texts := make([]string, len(ids))
 	var all strings.Builder
-	all.Grow(10 * len(ids))
+	if len(ids) > 0 {
+		all.Grow(len(ids) * (bits.Len64(slices.Max(ids))/3 + 1)) // A digit holds more than three bits.
+	}
 	for i, id := range ids {
 		var buf [20]byte
 		start := all.Len()
