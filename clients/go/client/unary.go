@@ -36,7 +36,7 @@ func (c *Conn) Invoke(ctx context.Context, name string, req, reply any, opts ...
 		return fromStatus(status.Errorf(codes.Internal, "%T and %T must be protocol buffers", req, reply))
 	}
 
-	u := c.idleCalls.Get().(*unaryCall)
+	u := c.idle.calls.get()
 	u.call, u.req, u.reply = c.newCall(name, opts), in, out
 	end := u.observe(ctx)
 	u.encoded.Method, u.encoded.Traceparent, u.encoded.ReportSlow = name, u.traceparent, true
@@ -55,7 +55,7 @@ func (u *unaryCall) release() {
 		u.encoded.Request = nil
 	}
 	u.opts, u.req, u.reply, u.node = nil, nil, nil, nil
-	u.conn.idleCalls.Put(u)
+	u.conn.idle.calls.put(u)
 }
 
 // run makes all attempts.

@@ -44,7 +44,8 @@ func TestEachAttemptHasOneWriter(t *testing.T) {
 	for _, own := range []*pb.WriterCall{nil, {IdHigh: 1, IdLow: 2, Sequence: 3, AgeMillis: 4}} {
 		attempts := make(chan []byte, 3)
 		n := serve(t, func(req *emptypb.Empty, s grpc.ServerStream) error {
-			if attempts <- req.ProtoReflect().GetUnknown(); len(attempts) < cap(attempts) {
+			attempts <- req.ProtoReflect().GetUnknown()
+			if len(attempts) < cap(attempts) {
 				return scripted('R')
 			}
 			return s.SendMsg(&pb.AddEdgeResponse{})

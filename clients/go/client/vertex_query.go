@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"slices"
-	"sync"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -48,8 +47,8 @@ type VertexQuery struct {
 // GetVertices returns the data that q selects for up to 1,000 vertices in one call, for example to
 // render a feed. A call may read 10,000 values, and may ask for 10,000 top labels and newest neighbors.
 func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
-	m := idlePageMessages.Get().(*pageMessages)
-	defer m.release()
+	m := c.conn.idle.pages.get()
+	defer m.release(c.conn)
 	if err := m.setRequest(vertices, &q); err != nil {
 		return nil, err
 	}
@@ -84,11 +83,9 @@ type pageMessages struct {
 	response pb.GetVerticesResponse
 }
 
-var idlePageMessages = sync.Pool{New: func() any { return new(pageMessages) }}
-
-func (m *pageMessages) release() {
+func (m *pageMessages) release(conn *Conn) {
 	m.response.Reset()
-	idlePageMessages.Put(m)
+	conn.idle.pages.put(m)
 }
 
 // setRequest sets all fields of m.request except for its consistency.
