@@ -20,25 +20,6 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// CallOptions holds the optional fields of a Call.
-type CallOptions struct{ Traceparent string }
-
-// TryInvokeWith is like TryInvoke, but takes options.
-func (c *Client) TryInvokeWith(
-	ctx context.Context, method string, req, reply proto.Message, opts CallOptions,
-) (sent bool, err error) {
-	call := &Call{Method: method, Traceparent: opts.Traceparent}
-	if call.Request, err = proto.Marshal(req); err != nil || !c.Start(ctx, call) {
-		return false, err
-	}
-
-	r, _ := call.Wait(ctx)
-	if r.Err != nil {
-		return r.Sent, r.Err
-	}
-	return r.Sent, proto.Unmarshal(r.Response, reply)
-}
-
 // startCall starts a call that reports if it is slow. See echo for the meaning of text.
 func startCall(ctx context.Context, t *testing.T, c *Client, text string) *Call {
 	t.Helper()
