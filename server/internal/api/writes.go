@@ -93,8 +93,10 @@ func (g *WriteGroup) addEdge(req edgeWriteRequest, alone bool) (batch int, err e
 		wait:         wait,
 		stringIDs:    hasStringIDs,
 	}
+
 	// A write that does not wait for its inverse edge needs that shard's leader only if its destination is new.
-	key.alone = alone || hasStringIDs && wait == graph.WaitForward && key.shard != key.inverseShard
+	mayNeedMore := hasStringIDs && wait == graph.WaitForward && key.shard != key.inverseShard
+	key.alone = alone || mayNeedMore
 
 	batch = g.findBatch(key, func(size int) WriteBatch {
 		return &edgeBatch{
