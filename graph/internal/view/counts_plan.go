@@ -17,12 +17,18 @@ func CountPackedColumns(schema *graph.Schema, qs []graph.Lookup, w graph.Window)
 	qs = qs[:min(len(qs), maxPlanColumns)]
 	for i := range qs {
 		q := &qs[i]
-		isPacked := q.ReadsPackedCount(w) || (w.IsAll() && len(packedLabels(schema, q)) > 0)
-		if !isPacked || !q.SameVertices(&qs[0]) {
+		if !isPacked(schema, q, w) || !q.SameVertices(&qs[0]) {
 			return i
 		}
 	}
 	return len(qs)
+}
+
+func isPacked(schema *graph.Schema, q *graph.Lookup, w graph.Window) bool {
+	if q.ReadsPackedCount(w) {
+		return true
+	}
+	return w.IsAll() && len(packedLabels(schema, q)) > 0
 }
 
 // packedLabels returns the labels whose packed counts answer q for all times, or nil if q must open its lists. Only the

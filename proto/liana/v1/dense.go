@@ -55,7 +55,10 @@ type DensePage struct {
 
 // ParseDense checks all sizes, offsets and indexes of a dense page. The result refers to data.
 func ParseDense(data []byte, shape DenseShape) (DensePage, error) {
-	if len(data) == 0 || (data[0] != narrowCellBytes && data[0] != wideCellBytes) {
+	if len(data) == 0 {
+		return DensePage{}, errMalformedPage
+	}
+	if data[0] != narrowCellBytes && data[0] != wideCellBytes {
 		return DensePage{}, errMalformedPage
 	}
 
@@ -238,7 +241,11 @@ func (d *DenseDetails) At(row int) (time int64, message []byte) {
 func (d *DenseDetails) matches(edges DenseBits) bool {
 	for row := range d.positions.Len() - 1 {
 		size := d.positions.At(row+1) - d.positions.At(row)
-		if hasEdge := edges.Has(row); (hasEdge && size < timeBytes) || (!hasEdge && size != 0) {
+		isValid := size == 0
+		if edges.Has(row) {
+			isValid = size >= timeBytes
+		}
+		if !isValid {
 			return false
 		}
 	}

@@ -108,8 +108,10 @@ func (p *DensePage) expandEdges(column int) (*ViewerEdgeColumn, error) {
 
 		time, message := details.At(row)
 		edge := new(EdgeDetails)
-		if err := proto.Unmarshal(message, edge); err != nil {
-			return nil, fmt.Errorf("%w: %w", errMalformedPage, err)
+		if len(message) > 0 { // Most edges have only a time.
+			if err := proto.Unmarshal(message, edge); err != nil {
+				return nil, fmt.Errorf("%w: %w", errMalformedPage, err)
+			}
 		}
 		edge.Time = time
 		out.Details = append(out.Details, edge)

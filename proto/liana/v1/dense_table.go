@@ -70,7 +70,8 @@ func (t *DenseTable) AddDetails(column int, details func(row int, buf []byte) (i
 func (t *DenseTable) Append(buf []byte) []byte {
 	// Nearly all pages fit in narrow cells, so it is cheaper to try those than to inspect the values first.
 	out := denseEncoder{buf: buf}
-	if t.encode(&out); out.union > math.MaxUint32 {
+	t.encode(&out)
+	if out.union > math.MaxUint32 {
 		out = denseEncoder{buf: out.buf[:len(buf)], wide: true}
 		t.encode(&out)
 	}
