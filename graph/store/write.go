@@ -35,8 +35,24 @@ func (w *Writer) admit(ctx context.Context, deleting bool) error {
 // proposeByShard groups n items by the shard that owns their slot, and proposes one command for each group.
 func (w *Writer) proposeByShard(
 	ctx context.Context, n int, slotOf func(i int) graph.Slot, encode func(indexes []int) []byte,
-) (batches []shardBatch) {
-	owners := w.meta.Owners()
+) []shardBatch {
+	batches := groupByShard(w.meta.Owners(), n, slotOf)
+	for i := range batches {
+		b := &batches[i]
+		b.propose(ctx, w.replicas, func() []byte { return encode(b.indexes) })
+	}
+	return batches
+}
+
+func groupByShard(owners graph.Owners, n int, slotOf func(i int) graph.Slot) (batches []shardBatch) {
+	if len(owners) == 1 && n > 0 { // Finding a slot would mean hashing a key.
+		indexes := make([]int, n)
+		for i := range indexes {
+			indexes[i] = i
+		}
+		return []shardBatch{{shard: owners[0].Shard, indexes: indexes}}
+	}
+
 	byShard := map[uint32]int{} // index in batches
 	for i := range n {
 		id := owners.OfSlot(slotOf(i)).Shard
@@ -48,12 +64,6 @@ func (w *Writer) proposeByShard(
 		}
 		batches[at].indexes = append(batches[at].indexes, i)
 	}
-
-	for i := range batches {
-		b := &batches[i]
-		b.propose(ctx, w.replicas, func() []byte { return encode(b.indexes) })
-	}
-
 	return batches
 }
 
