@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -93,7 +94,7 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 		if oldName != d.Name {
 			before := d
 			before.Name = oldName
-			lines = append(lines, fmt.Sprintf("~ rename %s -> %s", s.describe(before), d.Name))
+			lines = append(lines, s.describeRename(before, d.Name))
 		}
 		lines = appendChanges(lines, s.describe(d), old.settings(d, s), settings)
 	}
@@ -107,13 +108,31 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 	return append(lines, s.diffRankings(old)...)
 }
 
-// Reversals returns the lines of Diff that drop something or replace the value of an option. An outdated file would
-// take back a later change in one of those ways.
+// Reversals returns the lines of Diff with which an outdated file would take back a later change. They drop something,
+// restore a former name, replace the value of an option, or set a rule. The schema has no history of its options, so
+// any new rule may be one that was removed. The other additions take nothing away from the application.
 func (s *Schema) Reversals(old *Schema) []string {
+	var toFormerNames []string
+	oldNames, names := old.names(), s.names()
+	for _, r := range old.retired {
+		if names[r.typeKey] == r.Name {
+			d := r.declaration
+			d.Name = oldNames[r.typeKey]
+			toFormerNames = append(toFormerNames, s.describeRename(d, r.Name))
+		}
+	}
+
 	return slices.DeleteFunc(s.Diff(old), func(line string) bool {
-		replacesValue := strings.HasPrefix(line, "~ change ") && !strings.Contains(line, " unset -> ")
-		return !replacesValue && !strings.HasPrefix(line, "- ")
+		changesOption := strings.HasPrefix(line, "~ change ") && !addedFeature.MatchString(line)
+		return !changesOption && !strings.HasPrefix(line, "- ") && !slices.Contains(toFormerNames, line)
 	})
+}
+
+// addedFeature matches the lines of Diff that set an option which restricts no write and deletes no data.
+var addedFeature = regexp.MustCompile(`: (inverse|labels|periods\.\w+) unset -> `)
+
+func (s *Schema) describeRename(before declaration, name string) string {
+	return fmt.Sprintf("~ rename %s -> %s", s.describe(before), name)
 }
 
 // DiffByName is like Diff, but for schemas that need not be related, such as a cluster's and a

@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 	"github.com/lianadb/liana/server/internal/schemachange"
 )
 
@@ -85,10 +86,8 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 			Warnings: abbreviate(next.Warnings(), maxListedWarnings),
 		}
 		if req.GetDryRun() || !req.GetConfirm() {
-			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)
-			if resp.ConfirmationReason == "" && file.SavedVersion() == 0 && req.GetIfVersion() == 0 {
-				resp.ConfirmationReason = riskOfUnknownVersion(current, next)
-			}
+			hasVersion := file.SavedVersion() != 0 || req.GetIfVersion() != 0
+			resp.ConfirmationReason = s.confirmationReason(ctx, current, next, hasVersion)
 		}
 
 		if req.GetDryRun() {
@@ -96,8 +95,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 			return current, nil
 		}
 		if resp.ConfirmationReason != "" {
-			return nil, fmt.Errorf("%w: %s; set confirm (--yes) to apply it",
-				graph.ErrUnconfirmed, resp.ConfirmationReason)
+			return nil, unconfirmedError(resp.ConfirmationReason)
 		}
 
 		applied = next
@@ -171,10 +169,21 @@ func (s *adminService) finish(ctx context.Context, applied *graph.Schema, resp *
 	}
 }
 
+// unconfirmedError returns the refusal of a change. It keeps room for the remedy within the limit of an error's text.
+func unconfirmedError(reason string) error {
+	const maxReasonBytes = 850
+	if len(reason) > maxReasonBytes {
+		reason = rpcerr.Truncate(reason, maxReasonBytes) + " (a dry run lists the other reasons)"
+	}
+	return fmt.Errorf("%w: %s; set confirm (--yes) to apply it", graph.ErrUnconfirmed, reason)
+}
+
+// maxReasons limits the reasons of each kind in a PutSchemaResponse, as maxListedChanges limits its changes.
+const maxReasons = 100
+
 // confirmationReason returns why the user must confirm the schema change from current to next, or
-// "" if no confirmation is needed.
-func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema) string {
-	const maxReasons = 3
+// "" if no confirmation is needed. It names all reasons, because one confirmation covers them all.
+func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema, hasVersion bool) string {
 	reasons := abbreviate(next.RisksToPeriods(current), maxReasons)
 
 	// A search that fails counts as having found data.
@@ -189,19 +198,22 @@ func (s *adminService) confirmationReason(ctx context.Context, current, next *gr
 			reasons = append(reasons, "it drops "+strings.Join(abbreviate(dropped, maxReasons), ", ")+risk)
 		}
 	}
+
+	if risk := riskOfUnknownVersion(current, next); risk != "" && !hasVersion {
+		reasons = append(reasons, risk)
+	}
 	return strings.Join(reasons, ", and ")
 }
 
 // riskOfUnknownVersion returns why a file that names no version needs confirmation, or "" if it cannot take back a
 // change that its author has not seen. It cannot if the cluster still has its first schema.
 func riskOfUnknownVersion(current, next *graph.Schema) string {
-	const maxChanges = 3
 	reversals := next.Reversals(current)
 	if len(reversals) == 0 || current.IsCurrent(1) {
 		return ""
 	}
 	return "the file has no version, so it may take back later changes (" +
-		strings.Join(abbreviate(reversals, maxChanges), "; ") + "), unlike an edit of the output of `liana schema get`"
+		strings.Join(abbreviate(reversals, maxReasons), "; ") + "), unlike an edit of the output of `liana schema get`"
 }
 
 // riskOfDrops returns the end of a sentence that says why the drops in next need confirmation, or "" if they need none.

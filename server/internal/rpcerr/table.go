@@ -119,7 +119,7 @@ var rules = []rule{
 	// or a consistency token is from nodes that were recovered separately. Discard the token.
 	{graph.ErrWrongCluster, "WRONG_CLUSTER", codes.FailedPrecondition, never, short},
 	// The schema change may delete data. Set `confirm` to apply it.
-	{graph.ErrUnconfirmed, "CONFIRMATION_REQUIRED", codes.FailedPrecondition, never, short},
+	{graph.ErrUnconfirmed, "CONFIRMATION_REQUIRED", codes.FailedPrecondition, never, long},
 	// The schema is invalid, or incompatible with the current one. If `field` is `if_version`, the schema has
 	// changed since it was read.
 	{graph.ErrSchema, "INVALID_SCHEMA", codes.InvalidArgument, never, short},

@@ -45,8 +45,8 @@ Types and metrics that FILE omits are dropped. If they may have data, the comman
 confirmation, so a script must add --yes. To rename one and keep its data, change its name and add
 "renamed_from: OLD_NAME". The command also asks before it changes a rule that affects only later
 writes, such as a ttl. A file whose version is outdated changes nothing. A file without a version
-needs confirmation or --if-version to drop anything or to replace an option, unless the schema has
-never been changed.
+needs confirmation or --if-version to drop anything, restore a former name, set a rule or replace an
+option, unless the schema has never been changed.
 
 After a rename or a drop, a sink automatically publishes all data again. With "sink.start: now",
 it publishes a GAP event instead.`,
@@ -68,6 +68,9 @@ it publishes a GAP event instead.`,
 				}
 			}
 			resp, err := env.Admin().PutSchema(cmd.Context(), req)
+			if cli.ErrorInfo(err).GetReason() == "CONFIRMATION_REQUIRED" {
+				return withPlannedChanges(cmd.Context(), env, req, err)
+			}
 			if err != nil {
 				return err
 			}
@@ -83,10 +86,26 @@ it publishes a GAP event instead.`,
 	return cmd
 }
 
+// planSchemaChange returns what req would change.
+func planSchemaChange(
+	ctx context.Context, env *cli.Env, req *lianav1.PutSchemaRequest,
+) (*lianav1.PutSchemaResponse, error) {
+	return env.Admin().PutSchema(ctx, &lianav1.PutSchemaRequest{Yaml: req.Yaml, IfVersion: req.IfVersion, DryRun: true})
+}
+
+// withPlannedChanges extends the refusal of req with all changes that --yes would apply, including those that need no
+// confirmation of their own.
+func withPlannedChanges(ctx context.Context, env *cli.Env, req *lianav1.PutSchemaRequest, refusal error) error {
+	plan, err := planSchemaChange(ctx, env, req)
+	if err != nil {
+		return refusal // It says more than the failure of the dry run.
+	}
+	return fmt.Errorf("%w\n  --yes would apply:\n    %s", refusal, strings.Join(plan.GetChanges(), "\n    "))
+}
+
 // confirmSchemaChange asks the user if req may delete data, and records the consent in req.
 func confirmSchemaChange(ctx context.Context, env *cli.Env, req *lianav1.PutSchemaRequest) error {
-	dryRun := &lianav1.PutSchemaRequest{Yaml: req.Yaml, IfVersion: req.IfVersion, DryRun: true}
-	plan, err := env.Admin().PutSchema(ctx, dryRun)
+	plan, err := planSchemaChange(ctx, env, req)
 	if err != nil {
 		return err
 	}
