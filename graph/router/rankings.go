@@ -79,8 +79,13 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 			isDerived := isMetric && metric.Derived
 			isSum := isDerived || def.Periods != nil
 			if isSum && len(entries) > 0 && entries[0].Count == math.MaxInt64 {
-				return graph.Ranking{}, fmt.Errorf("ranking %s: the window or the derived counter of a vertex is "+
-					"too large; correct or delete its metric: %w", def.Name, graph.ErrOverflow)
+				remedy := "correct or delete the values that it sums"
+				if isDerived {
+					remedy = "correct or delete the largest of the metrics that it sums"
+				}
+				vertex := r.meta.Schema().DescribeVertex(graph.Vertex{Type: def.Vertex, ID: entries[0].ID})
+				return graph.Ranking{}, fmt.Errorf("ranking %s: the sum of %s is too large for 64 bits; %s%.0w",
+					def.Name, vertex, remedy, graph.ErrOverflow)
 			}
 			return graph.Ranking{Entries: slices.Clone(entries[:min(limit, len(entries))]), Since: since}, nil
 		}

@@ -61,7 +61,7 @@ func (tx *readTxn) lookupPeriods(
 
 	var fits bool
 	if result.Value, fits = sum.Int64(); !fits {
-		return fmt.Errorf("the sum of the window: %w", graph.ErrOverflow)
+		return fmt.Errorf("the sum of the window does not fit in 64 bits; read a shorter window%.0w", graph.ErrOverflow)
 	}
 	return nil
 }

@@ -583,8 +583,13 @@ func (x *ExportEdgesResponse) GetDone() float64 {
 	return 0
 }
 
+// If a field is set, the export has only the metrics that match it, and no free-form counters.
 type ExportCountersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The vertex whose metrics to export.
+	Vertex *Vertex `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The types of the vertices whose metrics to export.
+	VertexTypes   []string `protobuf:"bytes,2,rep,name=vertex_types,json=vertexTypes,proto3" json:"vertex_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -617,6 +622,20 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
 	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ExportCountersRequest) GetVertex() *Vertex {
+	if x != nil {
+		return x.Vertex
+	}
+	return nil
+}
+
+func (x *ExportCountersRequest) GetVertexTypes() []string {
+	if x != nil {
+		return x.VertexTypes
+	}
+	return nil
 }
 
 type ExportCountersResponse struct {
@@ -1527,8 +1546,10 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"O\n" +
 	"\x13ExportEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\x01R\x04done\"\x17\n" +
-	"\x15ExportCountersRequest\"c\n" +
+	"\x04done\x18\x02 \x01(\x01R\x04done\"d\n" +
+	"\x15ExportCountersRequest\x12(\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12!\n" +
+	"\fvertex_types\x18\x02 \x03(\tR\vvertexTypes\"c\n" +
 	"\x16ExportCountersResponse\x125\n" +
 	"\bcounters\x18\x01 \x03(\v2\x19.liana.v1.ExportedCounterR\bcounters\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x01R\x04done\"\xdf\x02\n" +
@@ -1657,37 +1678,38 @@ var file_liana_v1_admin_proto_goTypes = []any{
 var file_liana_v1_admin_proto_depIdxs = []int32{
 	22, // 0: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
 	23, // 1: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	10, // 2: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	22, // 3: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	12, // 4: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
-	24, // 5: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
-	14, // 6: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
-	17, // 7: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
-	22, // 8: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
-	20, // 9: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	25, // 10: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	21, // 11: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	0,  // 12: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	2,  // 13: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	4,  // 14: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	6,  // 15: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	8,  // 16: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	11, // 17: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
-	15, // 18: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
-	18, // 19: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	1,  // 20: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	3,  // 21: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	5,  // 22: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	7,  // 23: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	9,  // 24: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	13, // 25: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
-	16, // 26: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
-	19, // 27: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	22, // 2: liana.v1.ExportCountersRequest.vertex:type_name -> liana.v1.Vertex
+	10, // 3: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	22, // 4: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	12, // 5: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	24, // 6: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	14, // 7: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	17, // 8: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
+	22, // 9: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
+	20, // 10: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	25, // 11: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	21, // 12: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	0,  // 13: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	2,  // 14: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	4,  // 15: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	6,  // 16: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	8,  // 17: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	11, // 18: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	15, // 19: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
+	18, // 20: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	1,  // 21: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	3,  // 22: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	5,  // 23: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	7,  // 24: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	9,  // 25: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	13, // 26: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	16, // 27: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
+	19, // 28: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	21, // [21:29] is the sub-list for method output_type
+	13, // [13:21] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }

@@ -47,23 +47,75 @@ func (s *adminService) ExportEdges(
 }
 
 func (s *adminService) ExportCounters(
-	_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse],
+	req *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse],
 ) error {
+	var filter counterFilter
+	first, err := s.ids.read(stream.Context(), graph.ReadOptions{Level: graph.Linearizable},
+		func(sc schemaCodec) (err error) {
+			filter, err = sc.decodeCounterFilter(req)
+			return err
+		})
+	if err != nil {
+		return err
+	}
+
 	q := snapshot.ExportQuery{Counters: true}
-	return s.export(stream, s.ids.codec(), q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+	started := false
+	return s.export(stream, first, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+		if !started && !filter.isEmpty() && enc.CheckVersion(first.Version) != nil {
+			return graph.ErrSchemaChanged // In the snapshot, the names may mean other types.
+		}
+		started = true
+
 		now := s.now().UnixMicro()
 		readable := slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
 			ref := c.Counter
+			if !filter.matches(&ref) {
+				return true
+			}
 			return ref.Period != 0 && !enc.PeriodsOf(ref.Vertex.Type, ref.Metric).IsReadable(ref.Period, now)
 		})
 
 		encode := func(c graph.CounterValue) (*pb.ExportedCounter, error) {
-			return enc.encodeExportedCounter(c, now), nil
+			return enc.encodeExportedCounter(c, now), enc.CheckFits(&c.Counter, c.Value)
 		}
 		return sendInChunks(stream.Context(), enc, readable, encode, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 		})
 	})
+}
+
+// A counterFilter selects the counters of an export. The zero value selects all.
+type counterFilter struct {
+	vertex graph.Vertex // Its type is 0 if the filter has no vertex.
+	types  []graph.VertexType
+}
+
+func (sc schemaCodec) decodeCounterFilter(req *pb.ExportCountersRequest) (f counterFilter, err error) {
+	for i, name := range req.GetVertexTypes() {
+		t, err := sc.decodeVertexType(elementPath("vertex_types", i), name)
+		if err != nil {
+			return f, err
+		}
+		if !slices.Contains(f.types, t) {
+			f.types = append(f.types, t)
+		}
+	}
+
+	if req.GetVertex() != nil {
+		f.vertex, err = sc.decodeVertex("vertex", req.GetVertex())
+	}
+	return f, err
+}
+
+func (f counterFilter) isEmpty() bool { return f.vertex.Type == 0 && len(f.types) == 0 }
+
+func (f counterFilter) matches(c *graph.CounterRef) bool {
+	if c.Key != "" {
+		return f.isEmpty()
+	}
+	return (f.vertex.Type == 0 || f.vertex == c.Vertex) &&
+		(len(f.types) == 0 || slices.Contains(f.types, c.Vertex.Type))
 }
 
 func (s *adminService) ListHiddenVertices(
@@ -122,30 +174,8 @@ func (s *adminService) export(
 		})
 		sent.add(sc.Schema, part.Counters)
 
-		if err := checkSumsFit(sc.Schema, q.Vertices, part); err != nil {
-			return err
-		}
-
 		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)
 	})
-}
-
-// checkSumsFit returns an error if a page has a derived counter that does not fit in 64 bits. t is the type of the
-// vertices whose values it has.
-func checkSumsFit(schema *graph.Schema, t graph.VertexType, part snapshot.ExportPage) error {
-	for _, c := range part.Counters {
-		if err := schema.CheckFits(&c.Counter, c.Value); err != nil {
-			return err
-		}
-	}
-
-	for _, v := range part.Values {
-		c := graph.CounterRef{Vertex: graph.Vertex{Type: t, ID: v.ID}, Metric: v.Metric}
-		if err := schema.CheckFits(&c, v.Value); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // A derivedSet holds the derived counters of which an export has sent rows. If one of them is then dropped or computed

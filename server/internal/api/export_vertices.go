@@ -28,6 +28,10 @@ func (s *adminService) ExportVertices(
 			return graph.ErrSchemaChanged
 		}
 
+		if err := table.checkSumsFit(enc.Schema, part); err != nil {
+			return err
+		}
+
 		encode := func(row vertexRow) (*pb.ExportedVertex, error) {
 			out := &pb.ExportedVertex{Values: row.values}
 			enc.setID(&out.Id, graph.Vertex{Type: table.vertexType, ID: row.id})
@@ -112,6 +116,18 @@ func (t *vertexTable) addCountColumn(sc schemaCodec, column int, count *pb.Expor
 			t.labeled = append(t.labeled, key)
 		}
 		t.columns[key] = append(t.columns[key], column)
+	}
+	return nil
+}
+
+// checkSumsFit returns an error if a page has a value of a column that is a derived counter and does not fit.
+func (t *vertexTable) checkSumsFit(schema *graph.Schema, part snapshot.ExportPage) error {
+	for _, v := range part.Values {
+		c := graph.CounterRef{Vertex: graph.Vertex{Type: t.vertexType, ID: v.ID}, Metric: v.Metric}
+		err := schema.CheckFits(&c, v.Value)
+		if err != nil && t.columns[snapshot.ExportedValue{Metric: v.Metric}] != nil {
+			return err
+		}
 	}
 	return nil
 }

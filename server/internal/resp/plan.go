@@ -121,7 +121,7 @@ func truncate(b []byte, n int) []byte { return b[:min(len(b), n)] }
 func (c *conn) renderReply(s *pendingReply) {
 	res := c.batch.results[s.from:s.to]
 	before := c.w.errorCount
-	if errText := c.resultError(res); errText != "" {
+	if errText := c.resultError(c.batch.edits[s.from:s.to], res); errText != "" {
 		c.w.error(errText)
 	} else {
 		s.render(c, s, res)
@@ -134,11 +134,11 @@ func (c *conn) renderReply(s *pendingReply) {
 
 // resultError returns the error reply if any operation failed, or "". An UnknownOutcome error takes
 // precedence over others.
-func (c *conn) resultError(res []graph.EditResult) string {
+func (c *conn) resultError(edits []graph.CounterEdit, res []graph.EditResult) string {
 	errText := ""
 	for i := range res {
 		switch err := res[i].Err; {
-		case errors.Is(err, graph.ErrOverflow):
+		case errors.Is(err, graph.ErrOverflow) && edits[i].Kind == counter.Add:
 			errText = errOverflow
 		case err != nil:
 			if errText = c.server.host.FormatError(err); strings.HasPrefix(errText, UnknownOutcome) {

@@ -36,6 +36,8 @@ type fakeBackend struct {
 	tokens []string              // token of each Lookup call
 	// onEdit, if non-nil, replaces EditCounters.
 	onEdit func([]graph.CounterEdit) ([]graph.EditResult, error)
+	// lookupErr, if non-nil, is the result of each Lookup call.
+	lookupErr error
 }
 
 func newFakeBackend(t testing.TB) *fakeBackend {
@@ -113,6 +115,10 @@ func (b *fakeBackend) Lookup(
 	defer b.mu.Unlock()
 	b.reads++
 	b.tokens = append(b.tokens, ro.Token.Encode())
+	if b.lookupErr != nil {
+		return nil, b.lookupErr
+	}
+
 	for i := range qs {
 		c, err := b.state.Get(refOf(qs[i].Counter()), b.NowMicros())
 		if err != nil {

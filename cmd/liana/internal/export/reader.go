@@ -76,8 +76,11 @@ func (r Reader) Edges(ctx context.Context, edgeType string, fn func(*lianav1.Edg
 func (r Reader) Counters(ctx context.Context, fn func(*lianav1.ExportedCounter) error) (uint64, error) {
 	sink := rowSink[*lianav1.ExportedCounter]{fn: fn, bar: r.Console.NewProgress("counters")}
 	defer sink.bar.Clear()
-	err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportCounters, &lianav1.ExportCountersRequest{},
+
+	req := &lianav1.ExportCountersRequest{Vertex: r.Filter.Vertex, VertexTypes: r.Filter.VertexTypes}
+	err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportCounters, req,
 		func(resp *lianav1.ExportCountersResponse) error {
+			// An older server ignores the filter.
 			return sink.add(slices.DeleteFunc(resp.GetCounters(),
 				func(c *lianav1.ExportedCounter) bool { return !r.Filter.Matches(c.GetVertex(), nil) }), resp.GetDone())
 		})

@@ -25,14 +25,20 @@ func TestSumThatDoesNotFitIsRefusedUntilCorrected(t *testing.T) {
 	n.Run("schema put " + clitest.WriteTempFile(t, notes+"  - {name: user, metrics: ["+sum+"]}\n"+edges+rankings))
 
 	const refusal = "error:(?s).*user:1 received: the derived counter does not fit"
+	const tooLarge = `error:(?s).*the sum of user:1 is too large.*the metrics that it sums\n`
 	n.Await("counter get user:1 received", refusal)
 	n.Want("counter get user:1 received --since -2d", refusal)
 	n.Want("vertex get user:1 user:2 --metric received", refusal)
 	n.Want("export counters", refusal)
 	n.Want("export vertices --vertex-type user --metric received", refusal)
+	n.Want("export counters --vertex user:1", refusal)
+	n.Want("export counters --vertex-type user", refusal)
+	n.Want("export counters --vertex user:2", "user:2,received,,7,")
+	n.Want("export counters --vertex-type note", "note:2,views,,5,")
+	n.Want("export vertices --vertex-type user --count published", `1,2\n`)
 	n.Want("counter get user:2 received", "received +7 ")
-	n.Await("ranking get ever", "error:(?s).*too large")
-	n.Await("ranking get week", "error:(?s).*too large")
+	n.Await("ranking get ever", tooLarge)
+	n.Await("ranking get week", tooLarge)
 	n.Await("totals", "received +user +does not fit")
 	n.Run("check")
 

@@ -126,11 +126,19 @@ func request_Admin_ExportEdges_0(ctx context.Context, marshaler runtime.Marshale
 	return stream, metadata, nil
 }
 
+var filter_Admin_ExportCounters_0 = &utilities.DoubleArray{Encoding: map[string]int{}, Base: []int(nil), Check: []int(nil)}
+
 func request_Admin_ExportCounters_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.AdminClient, req *http.Request, pathParams map[string]string) (extLianav1.Admin_ExportCountersClient, runtime.ServerMetadata, error) {
 	var (
 		protoReq extLianav1.ExportCountersRequest
 		metadata runtime.ServerMetadata
 	)
+	if err := req.ParseForm(); err != nil {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Admin_ExportCounters_0); err != nil {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
 	if req.Body != nil {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
