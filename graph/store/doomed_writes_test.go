@@ -255,9 +255,10 @@ edges:
 		{graph.OpToggle, view, late, false, false},
 		{graph.OpAdd, view, 0, true, true},
 		{graph.OpAdd, view, late, false, true},
-		{graph.OpUpsert, view, late, true, false},
+		{graph.OpUpsert, view, late, false, true},
 		{graph.OpAdd, pin, late, false, false},
 		{graph.OpAdd, pin, 0, true, true},
+		{graph.OpUpsert, pin, late, false, true},
 	} {
 		res := n.Mutate(graph.Mutation{Op: step.op, Type: step.t, Src: 1, Dst: 2, Time: step.time})[0]
 		exists := n.Has(step.t, 1, 2)

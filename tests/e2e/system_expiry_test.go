@@ -185,6 +185,8 @@ func (c *systemClient) addExpiringEdges() error {
 		switch {
 		case !isPermanent(t.name) || c.model.isHidden(m.edge):
 			continue
+		case !t.byTime && c.model.stored[m.edge].exists():
+			continue // If the write arrived after its expiry, it would leave the stored edge as it is.
 		case c.model.losesAtDestination(m):
 			m.value.labels = c.drawLabel(t)
 		case !m.mayCreate():

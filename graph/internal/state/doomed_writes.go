@@ -90,8 +90,9 @@ func (ew *edgeWriter) applyExpired(d *edgeDraft, mu *graph.Mutation) (graph.Outc
 	case mu.Op == graph.OpUpdate:
 		return graph.RejectedPastExpiry, nil
 
-	case d.def.ConflictWindow > 0, d.op == graph.OpUpsert && d.visible:
-		// Had the write arrived in time, it would have replaced the stored edge, and then expired.
+	case d.def.ConflictWindow > 0:
+		// The write is newer than any stored edge. Had it arrived in time, it would have replaced that edge, and then
+		// expired. The result of such a type must not depend on the order of arrival.
 		return ew.delete(d.forwardEdge, deletion{time: d.edge.Time, cause: mu.Cause})
 	}
 	return graph.Unchanged, nil

@@ -136,9 +136,13 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 
 		indexes = append(indexes, t.existingIndexes[i])
 		edge := l.order.hash(m.GetSrcId(), m.GetDstId())
-		if hasExpired || updated[edge] { // An update can neither set an expiry in the past, nor follow one.
+		switch {
+		case hasExpired: // The row replaces the edge with one that no longer exists.
+			m.Op = lianav1.MutationOp_DELETE
+			m.Time, m.ExpireAt, m.Properties, m.Labels = 0, 0, nil, nil
+		case updated[edge]: // An update would fail if the earlier row has expired meanwhile.
 			m.Op = lianav1.MutationOp_UPSERT
-		} else {
+		default:
 			m.Op = lianav1.MutationOp_UPDATE
 			m.UpdateMask = []lianav1.EdgeField{lianav1.EdgeField_ALL_FIELDS}
 		}
