@@ -128,7 +128,7 @@ func (s *Schema) CheckSettable(field string, c *CounterRef) error {
 		return nil
 	}
 	return Invalidf(field, "a counter without periods", "a metric with periods cannot be set, because its windows "+
-		"would omit the change; increment it by the difference, delete it, or use `liana import counters`")
+		"would omit the change; increment it by the difference instead")
 }
 
 // ValidateEdits validates a batch of counter edits.

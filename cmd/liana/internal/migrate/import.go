@@ -55,7 +55,7 @@ func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) 
 	flags.BoolVar(&f.SkipExpired, "skip-expired", false,
 		"skip the edges that are older than the ttl of their type (default: reject them)")
 	flags.BoolVar(&f.KeepErased, "keep-erased", false,
-		"skip the rows of vertices that have been deleted since (default: reject them)")
+		"skip the rows of deleted vertices, so that they stay deleted (default: reject those rows)")
 	flags.BoolVar(&f.RestoreErased, "restore-erased", false,
 		"bring back vertices that have been deleted, with their edges")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
@@ -156,7 +156,11 @@ func runImport(
 		if s.Overwritten > 0 {
 			fmt.Fprintf(w, " + overwritten %d", s.Overwritten)
 		}
-		fmt.Fprintf(w, " + existing %d + rejected %d\n", s.Existing, s.Rejected)
+		fmt.Fprintf(w, " + existing %d + rejected %d", s.Existing, s.Rejected)
+		if s.Skipped > 0 {
+			fmt.Fprintf(w, " + skipped %d", s.Skipped)
+		}
+		fmt.Fprintln(w)
 	})
 	if err != nil {
 		return err

@@ -229,7 +229,7 @@ func TestImportAddOptions(t *testing.T) {
 
 	// Deleting a vertex deletes its receipts with its values. Renaming a metric keeps them.
 	n.Want("vertex delete note:2 --wait", "")
-	n.Want(add+"a", "created 1 . existing 1")
+	n.Want(add+"a --restore-erased", "created 1 . existing 1")
 	want["note:2,views,"] = 3
 	want.check(t, "at the end", n.Want("export counters", ""))
 	n.Want("schema put "+clitest.ClipSchemaFile(t, "{name: views}", "{name: seen, renamed_from: views}"), "")

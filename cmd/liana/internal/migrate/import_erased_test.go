@@ -31,7 +31,7 @@ user:ann,like,note:3,%s
 			command := "import edges " + file + " --yes --no-resume --mode "
 
 			n.Want(command+mode, "error:(?s).*user:ann was deleted.*--keep-erased.*--restore-erased")
-			n.Want(command+mode+" --keep-erased", "read 2 = ")
+			n.Want(command+mode+" --keep-erased", `read 4 = .* rejected 0 \+ skipped 2\n`)
 			n.Want("edge has user:ann like note:1 --linearizable", "no")
 			n.Want("edge has user:bob like note:2 --linearizable", "no")
 			n.Want("edge has user:bob like note:1 --linearizable", "yes")
@@ -57,7 +57,7 @@ func TestRestoredClusterRemembersDeletions(t *testing.T) {
 
 	restored := clitest.RestoreNewNode(t, location)
 	restored.Want("import counters "+file, "error:(?s).*note:2 was deleted")
-	restored.Want("import counters "+file+" --keep-erased", "read 1 = ")
+	restored.Want("import counters "+file+" --keep-erased", `read 2 = .* skipped 1\n`)
 	restored.Want("counter get note:2 views --linearizable", `\s0\s`)
 	restored.Want("check", "clean")
 }

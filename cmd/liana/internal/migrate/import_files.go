@@ -74,7 +74,7 @@ Apart from --id-wrapper, string IDs are imported exactly, including leading zero
 several destination types, list them in --to and add a dst_type column. If there is a type column
 but no dst_type column, src and dst have the form type:id.
 
-The summary counts each row as created, existing or rejected. Rejected rows are reported with
+The summary counts each row as created, existing, rejected or skipped. Rejected rows are reported with
 their line numbers. With --policy stop, an online import exits with code 1 at the first bad row, after
 importing all earlier rows. If the server rejects the row, for example because of max_out_degree,
 later rows that were already sent are imported too. With --policy skip, the import continues and
@@ -141,8 +141,9 @@ must start where a period does, so --time-zone must match the metric's utc_offse
 not change the total, and a total counts in no period. Days that the metric does not keep are skipped.
 
 The import stops at a total if its metric would answer a window that omits a part of it. If you have
-the days, import them first, and give the first one with --periods-since. Otherwise import the totals
-into a second metric, or raise periods.since in the schema, after which earlier windows are refused.
+the days, set periods.since in the schema to the first one, import them, and give the totals that day
+with --periods-since. Otherwise import the totals into a second metric, or raise periods.since to the
+next period. Windows that start before periods.since are refused.
 
 A counter that already has the value counts as existing, so it is safe to run the import again.
 Expired counters are skipped. So are derived counters, because Liana computes them from the edges.

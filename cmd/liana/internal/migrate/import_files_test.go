@@ -116,7 +116,7 @@ func TestImportCountersSkipsBadRows(t *testing.T) {
 		"line 7: value",
 		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter",
 		"1 row: imported without its expiry")
-	if r.Stdout != "read 10 = created 3 + existing 0 + rejected 7\n" {
+	if r.Stdout != "read 11 = created 3 + existing 0 + rejected 7 + skipped 1\n" {
 		t.Errorf("got %q", r.Stdout)
 	}
 	clitest.Run("import", "counters",

@@ -116,12 +116,16 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 	var keys []string
 	var rows []labeledRow
 	var text string
+	expired := 0
 	for i := range 240 {
 		src, dst := rng.IntN(12)*(i%3), i%2*rng.IntN(3)
 		r := labeledRow{1e9 + rng.Int64N(3), []int64{0, pastExpiry, farExpiry}[rng.IntN(3)],
 			[]string{string(rune('a' + rng.IntN(26)))}}
 		keys, rows = append(keys, fmt.Sprintf("user:%d note:%d", src, dst)), append(rows, r)
 		text += fmt.Sprintf("%d::%d::%s::%d::%d\n", src, dst, r.labels[0], r.time, r.expiry)
+		if r.expiry == pastExpiry {
+			expired++
+		}
 	}
 	command := "import edges " + clitest.WriteTempFile(t,
 		text) + " --columns src,dst,label,time_s,expire_at_s --batch 50"
@@ -169,7 +173,11 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 			// If an expired row can replace an edge, only a bulk load counts it as created.
 			differsFromOnline := mode == "bulk" && edgeType != "last" && edgeType != "rate" &&
 				r.Stdout != summaries[edgeType]
-			if !strings.HasSuffix(r.Stdout, fmt.Sprintf("rejected %d\n", len(wantRejected))) ||
+			wantEnd := fmt.Sprint("rejected ", len(wantRejected))
+			if edgeType == "first" || edgeType == "react" {
+				wantEnd += fmt.Sprint(" + skipped ", expired)
+			}
+			if !strings.HasSuffix(r.Stdout, wantEnd+"\n") ||
 				!strings.Contains(r.Stderr, "expire_at has passed") || differsFromOnline {
 				t.Errorf("%s, %s: got %+v; the online summary is %q", mode, edgeType, r, summaries[edgeType])
 			}

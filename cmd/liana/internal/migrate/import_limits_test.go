@@ -50,7 +50,7 @@ func TestImportRejectsEdgesOlderThanTTL(t *testing.T) {
 
 	n.Want(line+" --dry-run", "error:")
 	n.Want(line, "error:(?s).*line 2: the edge is older than the ttl.*--skip-expired")
-	n.Want(line+" --skip-expired", `read 1 = created 1 \+ existing 0`)
+	n.Want(line+" --skip-expired", `read 2 = created 1 \+ existing 0 \+ rejected 0 \+ skipped 1`)
 	n.Want("edge count note:7 viewed --in", "1")
 }
 

@@ -77,7 +77,7 @@ func (r totalsReader) check(ctx context.Context, row Row) (err error) {
 	switch {
 	case since == 0 && first < ps.PeriodOf(now):
 		return fmt.Errorf("a total of %s counts in no period, so its windows would be too small; if you have the "+
-			"days, import them first and give the first one with --periods-since; otherwise %s",
+			"days, set periods.since to the first one, import them, and name it with --periods-since; otherwise %s",
 			name, remedyForTotals(ps.Next(ps.PeriodOf(now))))
 	case first.Micros() < since && since == row.periodsSince && ps.PeriodOf(since).Micros() != since:
 		// A later periods.since would not help, because no period of the export fits the metric.
@@ -136,8 +136,9 @@ func (t Target) emptyPeriods(
 	errFoundAll := errors.New("found all periods")
 
 	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
+	reader.Filter.VertexTypes = []string{ref.GetVertex().GetType()}
 	_, err := reader.Counters(ctx, func(c *lianav1.ExportedCounter) error {
-		if c.GetVertex().GetType() != ref.GetVertex().GetType() || c.GetMetric() != ref.GetMetric() {
+		if c.GetMetric() != ref.GetMetric() {
 			return nil
 		}
 

@@ -19,10 +19,14 @@ type Counts struct {
 	Rejected uint64 `json:"rejected"`
 	// Overwritten counts the counters that had another value.
 	Overwritten uint64 `json:"overwritten"`
+	// Skipped counts the rows that were left out without an error, such as expired ones.
+	Skipped uint64 `json:"skipped,omitempty"`
 }
 
 // Balanced reports whether the other counts add up to the number of rows read.
-func (c Counts) Balanced() bool { return c.Read == c.Created+c.Overwritten+c.Existing+c.Rejected }
+func (c Counts) Balanced() bool {
+	return c.Read == c.Created+c.Overwritten+c.Existing+c.Rejected+c.Skipped
+}
 
 // checkpoint is the content of a progress file. All rows before Bookmark have been imported or rejected.
 type checkpoint struct {

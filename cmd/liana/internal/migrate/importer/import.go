@@ -137,7 +137,7 @@ func Run(
 		}
 	}
 
-	if opts.Duplicates == "" && r.counts.Read == 0 {
+	if opts.Duplicates == "" && r.counts.Read == r.counts.Skipped {
 		if err := first.CheckOverwrite(ctx, source, target); err != nil {
 			return nil, err
 		}
@@ -152,7 +152,8 @@ func Run(
 	}
 
 	err = r.finish(ctx, r.loadRows(ctx, source, opts))
-	if err == nil && info.MustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
+	attempted := r.counts.Read - r.counts.Skipped
+	if err == nil && info.MustImportRows && attempted > 0 && r.counts.Rejected == attempted {
 		err = errors.New(
 			"nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
 	}

@@ -126,7 +126,8 @@ func (r *importer) openRejects(name string) error {
 // recordBatch counts a completed batch and advances the checkpoint.
 func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result) error {
 	vanished := slices.Concat(b.Vanished, s.Vanished)
-	r.counts.Read += b.Rows - uint64(len(vanished))
+	r.counts.Read += b.Rows
+	r.counts.Skipped += uint64(len(vanished))
 	r.countImported(s)
 
 	for _, m := range b.Mutations {
