@@ -149,6 +149,10 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}).Encode())
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
+	favorites := s.machines[2].Applied().Schema
+	incomplete := favorites.Recomputing(favorites.DerivedCounters())
+	s.apply(s.machines[2], true, codec.EncodeInit(incomplete, 2))
+	s.apply(s.machines[2], true, codec.EncodeInit(incomplete.Completed(incomplete.IncompleteCounters()), 2))
 	s.apply(s.machines[0], true, codec.EncodeInit(onlyFollows(t), 2))
 	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: restoreID(1)}).Encode())
 	m, families := s.machines[0], map[byte]bool{}
