@@ -117,6 +117,17 @@ func (s *Set) CanServeStale(id uint32) bool {
 	return ok && leader != ""
 }
 
+// IsStarting reports whether a local replica runs, but has not yet been up to date since it started.
+func (s *Set) IsStarting(id uint32) bool {
+	r := s.Get(id)
+	if r == nil {
+		return false
+	}
+
+	group := r.Group()
+	return group != nil && group.Fault() == nil && !group.CaughtUp()
+}
+
 // IsWithin reports whether a local replica is known to have every write that was acknowledged more than maxAge
 // ago. It needs no leader. The age is unknown until the replica has heard from a leader since its start.
 func (s *Set) IsWithin(id uint32, maxAge time.Duration) bool {

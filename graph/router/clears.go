@@ -85,10 +85,3 @@ func (r *Router) compareWithClears(ctx context.Context, s *graph.Schema, ms []gr
 	}
 	return nil
 }
-
-// mayBeClearing reports whether the last that this node has learned of v suggests a clear of its incoming edges.
-// Without a replica, the node knows only that v has a job or is hidden.
-func (r *Router) mayBeClearing(v graph.Vertex) bool {
-	return r.cfg.Local.LocalVertexState(v) == graph.VertexClearing ||
-		r.marks.wasMarked(r.meta.ShardOf(graph.SlotOf(v)), v)
-}

@@ -26,6 +26,8 @@ type Local interface {
 	IsLeader(shard uint32) bool
 	// CanServeStale reports whether a local replica is fresh enough for MinimizeLatency reads.
 	CanServeStale(shard uint32) bool
+	// IsStarting reports whether a local replica runs, but has not yet been up to date since it started.
+	IsStarting(shard uint32) bool
 	// LeaderOf returns the ID of the node that leads the shard, or "" if it is unknown.
 	LeaderOf(shard uint32) string
 	// LocalVertexState returns the state of a vertex in the local replica, which may be stale.

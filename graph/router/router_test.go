@@ -309,6 +309,7 @@ func (g gateway) Meta() *graph.Metadata   { return g.meta }
 func (gateway) Context() context.Context  { return context.Background() }
 func (gateway) IsLeader(uint32) bool      { return false }
 func (gateway) CanServeStale(uint32) bool { return false }
+func (gateway) IsStarting(uint32) bool    { return false }
 
 func (gateway) LocalVertexState(graph.Vertex) graph.VertexState { return graph.VertexActive }
 func (gateway) LeaderOf(uint32) string                          { return "" }

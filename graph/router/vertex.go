@@ -114,27 +114,27 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 // vertices on other shards. Rejecting the mutation is still left to that shard, because only it
 // knows whether the mutation is a retry or the edge already exists. The check can miss a job that has
 // just started, and is skipped if the destination's shard is unreachable. That shard then hides or
-// deletes the edge on arrival. If this node knows of a possible clear there, it returns an error instead.
+// deletes the edge on arrival. If this node has a reason to expect a job there, it returns an error instead.
 func (r *Router) withDestinationStates(
 	ctx context.Context, s *graph.Schema, ms []graph.Mutation,
 ) ([]graph.Mutation, error) {
-	local, remote := r.verticesToCheck(s, ms)
-	if len(local)+len(remote) == 0 {
+	required, remote := r.verticesToCheck(s, ms)
+	if len(required)+len(remote) == 0 {
 		return ms, nil
 	}
 
 	states := map[graph.Vertex]graph.VertexState{}
-	resolved, err := r.vertexStates(ctx, local, states)
+	required = append(required, r.checkRemoteStates(ctx, remote, states)...)
+
+	resolved, err := r.vertexStates(ctx, required, states)
 	if err != nil {
 		return nil, err
 	}
-	for i, v := range local {
+	for i, v := range required {
 		if !resolved[i] {
 			states[v] = r.cfg.Local.LocalVertexState(v)
 		}
 	}
-
-	r.checkRemoteStates(ctx, remote, states)
 
 	ms = slices.Clone(ms)
 	for i := range ms {
@@ -155,9 +155,10 @@ func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 const stateCheckTimeout = 250 * time.Millisecond
 
 // verticesToCheck returns the destination vertices of the edges that ms writes, if their state must
-// be read from a shard leader. local holds the vertices that a local replica shows as hidden, or as
-// being deleted or cleared. remote holds the vertices whose shard has no up-to-date replica on this node.
-func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
+// be read from a shard leader. required holds the vertices that a local replica shows as hidden, or as
+// being deleted or cleared, and those whose replica is still starting. remote holds the other vertices whose shard
+// has no up-to-date replica on this node.
+func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (required, remote []graph.Vertex) {
 	now := r.marks.now()
 	hasReplica := map[uint32]bool{}
 	seen := map[graph.Vertex]bool{}
@@ -180,20 +181,32 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 		switch {
 		case here:
 			if state := r.cfg.Local.LocalVertexState(v); state != graph.VertexActive && state != graph.VertexUnhiding {
-				local = append(local, v)
+				required = append(required, v)
 				seen[v] = true
 			}
+		case r.staleReplicaMayHaveJob(id, v):
+			required = append(required, v)
+			seen[v] = true
 		case r.marks.mustCheck(id, v, now):
 			remote = append(remote, v)
 			seen[v] = true
 		}
 	}
-	return local, remote
+	return required, remote
 }
 
-// checkRemoteStates is like vertexStates, but gives up on shards that do not respond quickly. It leaves their
-// vertices that may have a clear to compareWithClears.
-func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) {
+// staleReplicaMayHaveJob reports whether a local replica that is not up to date suggests a job that deletes the
+// incoming edges of v. One that is starting has lost the recent jobs until it replays its log.
+func (r *Router) staleReplicaMayHaveJob(shard uint32, v graph.Vertex) bool {
+	state := r.cfg.Local.LocalVertexState(v)
+	return state == graph.VertexDeleting || state == graph.VertexClearing || r.cfg.Local.IsStarting(shard)
+}
+
+// checkRemoteStates is like vertexStates, but gives up on shards that do not respond quickly. It returns those of
+// their vertices that were last known to have a job or to be hidden, because a write must wait for their states.
+func (r *Router) checkRemoteStates(
+	ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState,
+) (required []graph.Vertex) {
 	timeout := r.cfg.StateCheckTimeout
 	if end, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(end)/4)
@@ -203,19 +216,20 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 
 	resolved, _ := r.vertexStates(limited, vs, into)
 	for i, v := range vs {
-		if !resolved[i] && r.mayBeClearing(v) {
-			into[v] = graph.VertexClearing
+		if !resolved[i] && r.marks.wasMarked(r.meta.ShardOf(graph.SlotOf(v)), v) {
+			required = append(required, v)
 		}
 	}
 
 	if timeout < r.cfg.StateCheckTimeout {
-		return // The shard may be healthy, so one caller's short deadline must not disable the check for all.
+		return required // The shard may be healthy, so one caller's short deadline must not disable the check for all.
 	}
 	for i, v := range vs {
 		if !resolved[i] && ctx.Err() == nil {
 			r.marks.extend(r.meta.ShardOf(graph.SlotOf(v)))
 		}
 	}
+	return required
 }
 
 // vertexStates reads vertex states from the shard leaders and adds those other than VertexActive to the

@@ -203,6 +203,48 @@ func TestWriteDuringClearOfUnreachableShardCanBeRetried(t *testing.T) {
 	graphtest.Must(t, add(graphtest.IDInSlots(note.Type, slots.First, slots.Last, 2)))
 }
 
+// A startingStore has not yet replayed the log of shard 1.
+type startingStore struct{ router.Local }
+
+func (startingStore) IsStarting(shard uint32) bool { return shard == 1 }
+
+// A lateService fails the first question about the states of vertices.
+type lateService struct {
+	router.Service
+	questions *atomic.Int32
+}
+
+func (s lateService) VertexStates(
+	ctx context.Context, vertices []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+) ([]graph.ShardMarks, error) {
+	if s.questions.Add(1) == 1 {
+		return nil, graph.ErrUnreachable
+	}
+	return s.Service.VertexStates(ctx, vertices, wantMarks, states)
+}
+
+func TestWriteWaitsForTheJobsOfAStartingReplica(t *testing.T) {
+	t.Parallel()
+	s := newStalledJobs(t)
+	user, note := s.vertexIn(1, 0), s.vertexIn(2, 1)
+	s.start(graph.JobRequest{Op: graph.VertexDelete, Vertex: note})
+
+	var questions atomic.Int32
+	config := s.config
+	config.Local = startingStore{config.Local}
+	config.StateCheckTimeout = time.Nanosecond
+	config.Service = func(node string) (router.Service, error) {
+		service, err := s.config.Service(node)
+		return lateService{service, &questions}, err
+	}
+	s.router = router.New(config)
+
+	add := graph.Mutation{Op: graph.OpAdd, Type: s.pair.Nodes[0].EdgeType("like"), Src: user.ID, Dst: note.ID}
+	if err := s.write(add); !errors.Is(err, graph.ErrDeleting) {
+		t.Errorf("got %v, want ErrDeleting", err)
+	}
+}
+
 func TestIncrementOfVertexThatIsBeingDeletedIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newStalledJobs(t)

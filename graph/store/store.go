@@ -270,5 +270,8 @@ func (s *Store) IsLeader(id uint32) bool { return s.Replicas.IsLeader(id) }
 // CanServeStale implements router.Local.
 func (s *Store) CanServeStale(id uint32) bool { return s.Replicas.CanServeStale(id) }
 
+// IsStarting implements router.Local.
+func (s *Store) IsStarting(id uint32) bool { return s.Replicas.IsStarting(id) }
+
 // LeaderOf implements router.Local.
 func (s *Store) LeaderOf(id uint32) string { return s.Replicas.LeaderOf(id) }
