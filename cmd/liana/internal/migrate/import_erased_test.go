@@ -43,6 +43,26 @@ user:ann,like,note:3,%s
 	}
 }
 
+func TestImportRejectsRowsThatLoseAgainstADeletion(t *testing.T) {
+	t.Parallel()
+	n := clitest.StartNode(t, `
+vertices: [{name: user}]
+edges: [{name: follow, from: user, to: user, conflicts: {by_time: 7d}}]
+`)
+	n.Run("edge add user:1 follow user:2 --time -1h")
+	n.Run("vertex delete user:2 --yes --wait")
+
+	importAt := func(at time.Time) string {
+		file := clitest.WriteTempFile(t, "src,type,dst,time\nuser:1,follow,user:2,"+at.UTC().Format(time.RFC3339)+"\n")
+		return "import edges " + file + " --yes --no-resume --mode online --restore-erased"
+	}
+	n.Want(importAt(time.Now().Add(-time.Hour)), "error:(?s).*user:2 was deleted.*a later time")
+	n.Want("edge has user:1 follow user:2 --linearizable", "no")
+
+	n.Want(importAt(time.Now().Add(2*time.Second)), "created 1 ")
+	n.Want("edge has user:1 follow user:2 --linearizable", "yes")
+}
+
 // The restore replays the deletion from the archive, and its cluster has none of the old change log.
 func TestRestoredClusterRemembersDeletions(t *testing.T) {
 	t.Parallel()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -20,6 +21,9 @@ type ErasureCheck struct {
 	Schema *graph.Schema
 	// DefaultTime is Info.DefaultTime. A row with that time, or without one, may be of any age.
 	DefaultTime int64
+	// Restoring limits the check to the edges that cannot be brought back, because their type still remembers the
+	// deletion and lets it win.
+	Restoring bool
 
 	mentions []mention
 }
@@ -29,6 +33,7 @@ type mention struct {
 	row            int
 	vertexType, id string
 	time           int64
+	since          int64 // deletions before this time do not count
 }
 
 // AddEdge adds the row of an edge. The caller chooses the number of the row.
@@ -38,18 +43,25 @@ func (c *ErasureCheck) AddEdge(row int, m *lianav1.Mutation) {
 		return
 	}
 
-	time := m.Time
-	if time == c.DefaultTime {
-		time = 0
+	var since int64
+	at := m.Time
+	switch {
+	case c.Restoring && (def.ConflictWindow == 0 || at == 0):
+		return
+	case c.Restoring:
+		since = time.Now().Add(-def.ConflictWindow).UnixMicro()
+	case at == c.DefaultTime:
+		at = 0
 	}
+
 	c.mentions = append(c.mentions,
-		mention{row, c.Schema.VertexTypeName(def.From), m.SrcId, time},
-		mention{row, cmp.Or(m.DstType, c.Schema.VertexTypeName(def.To)), m.DstId, time})
+		mention{row, c.Schema.VertexTypeName(def.From), m.SrcId, at, since},
+		mention{row, cmp.Or(m.DstType, c.Schema.VertexTypeName(def.To)), m.DstId, at, since})
 }
 
 // AddCounter adds the row of a counter. Its value may include increments of any age.
 func (c *ErasureCheck) AddCounter(row int, ref *lianav1.CounterRef) {
-	if v := ref.GetVertex(); v != nil {
+	if v := ref.GetVertex(); v != nil && !c.Restoring {
 		c.mentions = append(c.mentions, mention{row: row, vertexType: v.Type, id: v.Id})
 	}
 }
@@ -60,6 +72,9 @@ func (c *ErasureCheck) Run(ctx context.Context, t Target) (map[int]string, error
 	for mentions := range slices.Chunk(c.mentions, graph.MaxBatch) {
 		times, err := c.deletionTimes(ctx, t, mentions)
 		if status.Code(err) == codes.Unimplemented {
+			if c.Restoring {
+				return nil, nil
+			}
 			return nil, fmt.Errorf("the server is too old to tell which vertices have been deleted; "+
 				"upgrade it, or add --restore-erased: %w", err)
 		}
@@ -68,7 +83,7 @@ func (c *ErasureCheck) Run(ctx context.Context, t Target) (map[int]string, error
 		}
 
 		for i, m := range mentions {
-			if times[i] != 0 && m.time <= times[i] {
+			if times[i] > m.since && m.time <= times[i] {
 				erased[m.row] = cli.FormatVertex(&lianav1.Vertex{Type: m.vertexType, Id: m.id})
 			}
 		}

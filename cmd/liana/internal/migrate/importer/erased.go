@@ -16,6 +16,7 @@ type unerasedBatches struct {
 	schema      *graph.Schema
 	defaultTime int64
 	skip        bool // skip such rows, instead of rejecting them
+	restore     bool // import such rows, and reject only those that would lose against the deletion
 }
 
 func (u unerasedBatches) Next(ctx context.Context) (*load.Batch, error) {
@@ -25,7 +26,7 @@ func (u unerasedBatches) Next(ctx context.Context) (*load.Batch, error) {
 	}
 
 	edges := len(b.Mutations)
-	check := datasource.ErasureCheck{Schema: u.schema, DefaultTime: u.defaultTime}
+	check := datasource.ErasureCheck{Schema: u.schema, DefaultTime: u.defaultTime, Restoring: u.restore}
 	for i, m := range b.Mutations {
 		check.AddEdge(i, m)
 	}
@@ -71,7 +72,10 @@ func (u unerasedBatches) omit(b *load.Batch, row load.RejectedRow, vertex string
 		return
 	}
 
-	row.Reason = vertex + " was deleted; add --keep-erased to omit the rows of deleted vertices, " +
-		"or --restore-erased to import them"
+	remedy := "add --keep-erased to omit the rows of deleted vertices, or --restore-erased to import them"
+	if u.restore {
+		remedy = "the type has conflicts, so give the row a later time, or import it after that window has passed"
+	}
+	row.Reason = vertex + " was deleted; " + remedy
 	b.Rejected = append(b.Rejected, row)
 }

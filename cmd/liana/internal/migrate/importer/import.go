@@ -189,14 +189,13 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		batchRows:    batchRows,
 		throttle:     load.NewThrottle(opts.Rate),
 	}
-	if !opts.RestoreErased {
-		batches = unerasedBatches{
-			source:      batches,
-			target:      r.target,
-			schema:      r.schema,
-			defaultTime: r.source.DefaultTime,
-			skip:        opts.KeepErased,
-		}
+	batches = unerasedBatches{
+		source:      batches,
+		target:      r.target,
+		schema:      r.schema,
+		defaultTime: r.source.DefaultTime,
+		skip:        opts.KeepErased,
+		restore:     opts.RestoreErased,
 	}
 
 	session, err := r.beginBulk(ctx, bulkType, opts)
