@@ -188,7 +188,7 @@ func plantBugs(t *testing.T) map[string]string {
 				sources[path] = string(original)
 			}
 			if n := strings.Count(sources[path], edit.old); n != 1 {
-				t.Fatalf("%s contains %q %d times, want once; update the bug %q", edit.file, edit.old, n, bug.name)
+				t.Errorf("%s contains %q %d times, want once; update the bug %q", edit.file, edit.old, n, bug.name)
 			}
 			placeholders := strings.NewReplacer("$OLD", edit.old, "$BUG", fmt.Sprintf("(plantedBug == %q)", bug.name))
 			sources[path] = strings.Replace(sources[path], edit.old, placeholders.Replace(edit.new), 1)

@@ -646,7 +646,7 @@ func regionBugs() []plantedBug {
 			"cluster.Checks.ShardsToRepair > 0", "$OLD && !$BUG"),
 		bug("status ignores the repair", "server/health/checks.go", "if c.ShardsToRepair == 0", "$OLD || $BUG"),
 		bug("repair always checks all data", "graph/check/loss.go", "if page.Trimmed", "$OLD || $BUG"),
-		bug("repair skips derived counters", "graph/check/loss.go", "delta != 0", "$OLD && !$BUG"),
+		bug("repair skips derived counters", "graph/check/loss.go", "!delta.IsZero()", "$OLD && !$BUG"),
 		{name: "job ends before the repair", needsRegions: true, edits: []sourceEdit{
 			{"graph/store/jobs.go", "if !v.Recoveries.NeedsRepair()", "$OLD || $BUG"},
 			{"graph/internal/state/jobs.go", "if jr.meta.recoveries.NeedsRepair()", "$OLD && !$BUG"},
