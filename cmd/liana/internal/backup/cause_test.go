@@ -45,9 +45,9 @@ func TestOnlyOrdinaryWritesHaveTheCauseApplication(t *testing.T) {
 	s.Run("edge delete user:1 like note:7")
 	s.Run("counter incr note:7 views 1")
 	clitest.CountCauses(s, resume)
-	s.Run("import edges " + edges)
-	s.Run("import counters " + counters)
-	s.Run("import counters --add once " + counters)
+	s.Run("import edges --restore-erased " + edges)
+	s.Run("import counters --restore-erased " + counters)
+	s.Run("import counters --restore-erased --add once " + counters)
 	want(resume, map[string]int{"IMPORT EDGE_ADDED": 1, "IMPORT COUNTER_CHANGED": 2})
 
 	forged := &lianav1.DeleteCounterRequest{Counter: &lianav1.CounterRef{Key: "k"}, Cause: lianav1.Cause_REPAIR}

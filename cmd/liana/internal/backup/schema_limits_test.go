@@ -103,7 +103,7 @@ func TestDisallowedLabelDoesNotBlockRecoveryOfOtherEdges(t *testing.T) {
 
 	n.Want(undo, `error:(?s).*unknown label "old"`)
 	n.Want("edge count user:1 rate", `^1\n`)
-	n.Want("schema put "+clitest.WriteTempFile(t, looseLimits), "")
+	n.Want("schema put --yes "+clitest.WriteTempFile(t, looseLimits), "")
 	n.Want(undo, "")
 	n.Want("edge count user:1 rate", `^2\n`)
 }
