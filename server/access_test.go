@@ -102,7 +102,7 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", addFile)
 	protoregistry.GlobalFiles.RangeFilesByPackage("liana.tools.v1", addFile)
 	for name, edge := range got {
-		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && name != "VertexBatch.types" &&
+		want := name != "Vertex.type" && !strings.HasSuffix(name, ".vertex_types") && name != "VertexBatch.types" &&
 			!strings.HasSuffix(name, ".vertex_type") &&
 			!strings.HasSuffix(name, ".neighbor_type") && !strings.HasSuffix(name, ".dst_type") &&
 			!strings.HasSuffix(name, ".src_type") && !strings.HasSuffix(name, ".dst_types")

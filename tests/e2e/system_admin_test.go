@@ -201,8 +201,20 @@ func (c *systemClient) drawImport(n int, t modelEdgeType) []edgeMutation {
 	oldest := time.Now().Add(time.Hour - t.ttl).UnixMicro()
 	return slices.DeleteFunc(ms, func(m edgeMutation) bool {
 		mayBeTooOld := t.ttl > 0 && m.value.expireAt == 0 && m.value.time < oldest
-		return m.op != pb.MutationOp_ADD || mayBeTooOld || len(c.model.rejections(m)) > 0
+		mayBeRejected := mayBeTooOld || c.model.mayRememberDeletion(m.edge) || len(c.model.rejections(m)) > 0
+		return m.op != pb.MutationOp_ADD || mayBeRejected
 	})
+}
+
+// mayRememberDeletion reports whether the type of e may remember the deletion of one of its vertices. An import
+// rejects such a row, because it would lose.
+func (m *systemModel) mayRememberDeletion(e modelEdge) bool {
+	for _, l := range e.lists() {
+		if _, hadJob := m.jobEnded[l.vertex()]; hadJob && m.clearedAt[l] != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // writeImportFile writes edges to a file and returns the arguments of the command that imports it.
