@@ -11,8 +11,12 @@ from lianadb._errors import EPOCH
 from lianadb._page import Page
 
 REQUEST = pb.GetVerticesRequest(
-    counts=[pb.ListKind()], metrics=["views"], metric_windows=[pb.MetricWindow()], viewer_edges=["like", "react"],
-    include_details=True, top_labels=[pb.ListTop()],
+    counts=[pb.ListKind()],
+    metrics=["views"],
+    metric_windows=[pb.MetricWindow()],
+    viewer_edges=["like", "react"],
+    include_details=True,
+    top_labels=[pb.ListTop()],
 )
 SAMPLE = bytes.fromhex(
     "04"

@@ -82,7 +82,7 @@ class _Reader:
         indexes = cells[::2]
         _check(not indexes or (min(indexes) >= 0 and max(indexes) < len(names)))
         pairs = list(zip(map(names.__getitem__, indexes), cells[1::2], strict=True))
-        return [LabelCounts(dict(pairs[offsets[i]:offsets[i + 1]]), other) for i, other in enumerate(others)]
+        return [LabelCounts(dict(pairs[offsets[i] : offsets[i + 1]]), other) for i, other in enumerate(others)]
 
     def details(self, exists: list[bool]) -> list[EdgeDetails | None]:
         positions = self._offsets(_POSITION_BYTES)
@@ -92,7 +92,7 @@ class _Reader:
         for row, (start, end) in enumerate(pairwise(positions)):
             if exists[row] or start != end:
                 _check(exists[row] and end - start >= _TIME.size)
-                edge = pb.EdgeDetails.FromString(data[start + _TIME.size:end])
+                edge = pb.EdgeDetails.FromString(data[start + _TIME.size : end])
                 edge.time = _TIME.unpack_from(data, start)[0]
                 column[row] = details_of(edge)
         return column
@@ -102,7 +102,7 @@ class _Reader:
         names, start = [], 0
         while start < len(data):
             end = start + 1 + data[start]
-            names.append(data[start + 1:end].decode())
+            names.append(data[start + 1 : end].decode())
             start = end
         _check(start == len(data))
         return names
@@ -118,7 +118,7 @@ class _Reader:
         return struct.unpack(f"<{count}{_FORMATS[size]}", data)
 
     def _take(self, size: int) -> bytes:
-        data = self._data[self._position:self._position + size]
+        data = self._data[self._position : self._position + size]
         _check(len(data) == size)
         self._position += size
         return data
