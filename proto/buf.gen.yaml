@@ -10,9 +10,9 @@ plugins:
     out: .
     opt: paths=source_relative
   # Generates faster encoders and decoders for frequently used messages. See package protocodec.
-  - local: ["go", "run", "github.com/planetscale/vtprotobuf/cmd/protoc-gen-go-vtproto@v0.6.1-0.20240319094008-0393e58bdf10"]
+  - local: ["go", "run", "./onepass/protoc-gen-onepass"]
     out: .
-    opt: [paths=source_relative, features=marshal+unmarshal+size]
+    opt: paths=source_relative
     types: [liana.v1.Graph, liana.v1.Counters, liana.v1.CallFrame, peer.v1.Request, peer.v1.Response]
     # buf treats the files of nested messages as imports.
     include_imports: true

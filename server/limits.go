@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lianadb/liana/proto/protocodec"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
@@ -147,7 +146,7 @@ func (s *Server) admitAPIRequest(r *http.Request) (capacity.Share, error) {
 
 func requestSize(req any) int64 {
 	if m, ok := req.(proto.Message); ok {
-		return int64(protocodec.Size(m))
+		return int64(proto.Size(m))
 	}
 	return 0
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/proto/protocodec"
 )
 
 // allocatedBy returns the bytes that the process allocates during f. The test must not be parallel.
@@ -140,7 +139,7 @@ func TestRequestsAreChargedForTheirItems(t *testing.T) {
 	if _, err := r.graph.MutateEdges(ctx, req); err != nil {
 		t.Fatal(err)
 	}
-	wantCharge("gRPC", protocodec.Size(req))
+	wantCharge("gRPC", proto.Size(req))
 
 	item := `{"op":1,"type":"like","src_id":1,"dst_id":2}`
 	body := `{"mutations":[` + strings.Repeat(item+",", items-1) + item + "]}"
@@ -154,7 +153,7 @@ func TestRequestsAreChargedForTheirItems(t *testing.T) {
 		return sent
 	}
 	poll.Until(t, "a multiplexed call", func() bool { return isMultiplexed(req) })
-	wantCharge("multiplexed", protocodec.Size(req))
+	wantCharge("multiplexed", proto.Size(req))
 
 	if isMultiplexed(withEncoding(&pb.MutateEdgesRequest{}, repeatField(1, nil, 15_000))) {
 		t.Error("a heavy call was decoded without a reservation")

@@ -1,55 +1,26 @@
-// Package protocodec encodes and decodes protocol buffers with the code that vtprotobuf generates.
-// Its functions behave like their counterparts in package proto.
-//
-// The generated code omits three checks: that strings are valid UTF-8, that a map key does not
-// extend beyond its map entry, and that messages are not nested too deeply. This package therefore
-// scans the encoded message first, and falls back to package proto if it finds anything unusual. Do
-// not call UnmarshalVT directly on untrusted input.
-//
-// proto/buf.gen.yaml lists the messages that have generated code. All others use package proto.
+// Package protocodec encodes and decodes protocol buffers. Its functions behave like their counterparts in package
+// proto, but they first try the faster generated code of package onepass, if a message has it.
 package protocodec
 
 import (
 	"fmt"
-	"slices"
 
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protopath"
 	"google.golang.org/protobuf/reflect/protorange"
+
+	"github.com/lianadb/liana/proto/onepass"
 )
 
-// generated is a message with vtprotobuf methods.
-type generated interface {
-	Reset()
-	SizeVT() int
-	MarshalToSizedBufferVT([]byte) (int, error)
-	UnmarshalVT([]byte) error
-}
-
-// Size returns the encoded size of m in bytes.
-func Size(m proto.Message) int {
-	if g, ok := m.(generated); ok {
-		return g.SizeVT()
-	}
-	return proto.Size(m)
-}
-
 // Append appends the encoding of m to b. It fails if a string is not valid UTF-8.
-func Append(b []byte, m proto.Message) ([]byte, error) { return AppendSized(b, m, Size(m)) }
-
-// AppendSized is like Append for a caller that has just obtained size from Size(m).
-func AppendSized(b []byte, m proto.Message, size int) ([]byte, error) {
-	b = slices.Grow(b, size)
-	g, ok := m.(generated)
-	if !ok {
-		return proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(b, m)
+func Append(b []byte, m proto.Message) ([]byte, error) {
+	if generated, ok := m.(onepass.Message); ok {
+		if encoded, ok := generated.AppendWire(b); ok {
+			return encoded, nil
+		}
 	}
-	encoded := b[len(b) : len(b)+size]
-	if n, err := g.MarshalToSizedBufferVT(encoded); err != nil || n != size || !isRegular(m, encoded) {
-		return proto.MarshalOptions{}.MarshalAppend(b, m)
-	}
-	return b[:len(b)+size], nil
+	return proto.MarshalOptions{}.MarshalAppend(b, m)
 }
 
 // Unmarshal replaces the contents of m with the message in b. It does not retain b.
@@ -57,11 +28,8 @@ func Unmarshal(b []byte, m proto.Message) error { return GRPC{}.Decode(b, m) }
 
 // Decode is like the function Unmarshal, but applies c.Requests.
 func (c GRPC) Decode(b []byte, m proto.Message) error {
-	if g, ok := m.(generated); ok && isRegular(m, b) {
-		g.Reset()
-		if g.UnmarshalVT(b) == nil {
-			return nil
-		}
+	if generated, ok := m.(onepass.Message); ok && generated.UnmarshalWire(b) {
+		return nil
 	}
 
 	if err := proto.Unmarshal(b, m); err != nil {
@@ -97,15 +65,15 @@ func (GRPC) Marshal(v any) (mem.BufferSlice, error) {
 		return nil, fmt.Errorf("cannot encode %T: not a protocol buffer", v)
 	}
 
-	size := Size(m)
+	size := proto.Size(m)
 	if mem.IsBelowBufferPoolingThreshold(size) {
-		b, err := AppendSized(nil, m, size)
+		b, err := Append(make([]byte, 0, size), m)
 		return mem.BufferSlice{mem.SliceBuffer(b)}, err
 	}
 
 	pool := mem.DefaultBufferPool()
 	buf := pool.Get(size)
-	b, err := AppendSized((*buf)[:0], m, size)
+	b, err := Append((*buf)[:0], m)
 	if err != nil {
 		pool.Put(buf)
 		return nil, err

@@ -30,28 +30,78 @@ func samples() []proto.Message {
 	}
 }
 
+// wantSameDecoding fails unless Unmarshal and package proto agree about b, and about the encoding of the result.
+func wantSameDecoding(t *testing.T, b []byte, like proto.Message) {
+	t.Helper()
+	got, want := proto.Clone(like), proto.Clone(like)
+	input := slices.Clone(b)
+	gotErr, wantErr := Unmarshal(input, got), proto.Unmarshal(b, want)
+	clear(input) // The message must not refer to it.
+	wrongMessage := gotErr == nil && !proto.Equal(got, want)
+	if (gotErr == nil) != (wantErr == nil) || wrongMessage {
+		t.Fatalf("%T %x: got %v (%v), want %v (%v)", like, b, got, gotErr, want, wantErr)
+	}
+	if gotErr != nil {
+		return
+	}
+
+	encoded, err := Append([]byte("prefix"), got)
+	if err == nil {
+		err = proto.Unmarshal(encoded[len("prefix"):], got)
+	}
+	if err != nil || !proto.Equal(got, want) || len(encoded)-len("prefix") != proto.Size(want) {
+		t.Fatalf("%T %v is encoded as %x (error: %v)", like, want, encoded, err)
+	}
+}
+
 func TestDamagedMessagesDecodeLikePackageProto(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, m := range samples() {
-		encoded, err := Append(nil, m)
-		if err != nil || !isRegular(m, encoded) {
-			t.Fatalf("%T does not use generated code (error: %v)", m, err)
+		encoded, err := proto.Marshal(m)
+		if err != nil {
+			t.Fatal(err)
 		}
-		got, want := proto.Clone(m), proto.Clone(m)
-		if err := proto.Unmarshal(encoded, got); err != nil || !proto.Equal(got, m) {
-			t.Fatalf("%v became %v (error: %v)", m, got, err)
-		}
+
 		for range 3000 {
 			b := slices.Clone(encoded)
 			for range rng.IntN(3) {
 				b[rng.IntN(len(b))] = byte(rng.Uint32()) >> rng.IntN(6)
 			}
-			gotErr, wantErr := Unmarshal(b, got), proto.Unmarshal(b, want)
-			wrongMessage := gotErr == nil && !proto.Equal(got, want)
-			if (gotErr == nil) != (wantErr == nil) || wrongMessage {
-				t.Fatalf("%T %x: got %v (%v), want %v (%v)", m, b, got, gotErr, want, wantErr)
-			}
+			wantSameDecoding(t, b, m)
 		}
+	}
+}
+
+func FuzzUnmarshal(f *testing.F) {
+	types := generatedTypes()
+	rng := rand.New(rand.NewPCG(3, 4))
+	for i, typ := range types {
+		encoded, err := proto.Marshal(randomMessage(rng, typ.New(), 2))
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(uint(i), encoded)
+	}
+
+	f.Fuzz(func(t *testing.T, i uint, b []byte) {
+		wantSameDecoding(t, b, types[i%uint(len(types))].New().Interface())
+	})
+}
+
+// A program may keep one ID of a large batch, for example as the key of a map.
+func TestStringKeepsLittleOfItsMessage(t *testing.T) {
+	encoded, err := proto.Marshal(&pb.VertexBatch{Ids: slices.Repeat([]string{"0123456789"}, 1000)})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	allocations := testing.AllocsPerRun(10, func() {
+		if err := Unmarshal(encoded, new(pb.VertexBatch)); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if allocations < 50 || allocations > 200 {
+		t.Errorf("decoding 1,000 strings of 10 bytes takes %v allocations, want about 100", allocations)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/lianadb/liana/proto/onepass"
 )
 
 // These are the bytes that a decoded item takes besides its contents. A list may have twice the capacity that it needs.
@@ -82,7 +84,7 @@ func newShape(d protoreflect.MessageDescriptor, known map[protoreflect.MessageDe
 			f.nested = newShape(field.Message(), known)
 		}
 
-		switch wireType, _, _ := encodingOf(field.Kind()); {
+		switch wireType := wireTypeOf(field.Kind()); {
 		case field.IsMap():
 			f.itemBytes, f.isMap = mapEntryBytes, true
 		case !field.IsList():
@@ -102,31 +104,43 @@ func newShape(d protoreflect.MessageDescriptor, known map[protoreflect.MessageDe
 	return s
 }
 
+func wireTypeOf(k protoreflect.Kind) protowire.Type {
+	switch k {
+	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind:
+		return protowire.BytesType
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
+		return protowire.Fixed32Type
+	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+		return protowire.Fixed64Type
+	}
+	return protowire.VarintType
+}
+
 func (f *Footprint) add(b []byte, s *shape, depth int) {
 	f.Bytes += s.structBytes
 
 	var previous protowire.Number
 	run := 0 // the items of that field in a row
 	for len(b) > 0 {
-		number, wireType, tagBytes := protowire.ConsumeTag(b)
-		if tagBytes < 0 {
-			return
-		}
-		valueBytes := protowire.ConsumeFieldValue(number, wireType, b[tagBytes:])
-		if valueBytes < 0 {
-			return
+		tag, _, value, rest := onepass.Cut(b)
+		if tag == 0 { // A decoder skips a group, and stops at any other field that cannot be cut.
+			_, _, n := protowire.ConsumeField(b)
+			if n < 0 {
+				return
+			}
+			b = b[n:]
+			continue
 		}
 
-		value := b[tagBytes:][:valueBytes]
-		b = b[tagBytes+valueBytes:]
-		if int(number) >= len(s.fields) {
+		b = rest
+		number, wireType := protowire.DecodeTag(tag)
+		if number < 0 || int(number) >= len(s.fields) {
 			continue
 		}
 
 		field := &s.fields[number]
 		items := 1
 		if wireType == protowire.BytesType {
-			value, _ = protowire.ConsumeBytes(value)
 			if field.packable {
 				items = countPacked(value, field.itemType)
 			}
@@ -151,18 +165,12 @@ func (f *Footprint) add(b []byte, s *shape, depth int) {
 	}
 }
 
-func countPacked(b []byte, itemType protowire.Type) (items int) {
+func countPacked(b []byte, itemType protowire.Type) int {
 	switch itemType {
 	case protowire.Fixed32Type:
 		return len(b) / 4
 	case protowire.Fixed64Type:
 		return len(b) / 8
 	}
-
-	for _, c := range b {
-		if c < 0x80 { // This is the last byte of a varint.
-			items++
-		}
-	}
-	return items
+	return onepass.CountVarints(b)
 }

@@ -56,7 +56,6 @@ func TestMeasureEstimatesTheDecodedSize(t *testing.T) {
 			}
 
 			decoded := test.message.ProtoReflect().New().Interface()
-			layouts()
 			before := liveBytes()
 			if err := Unmarshal(encoded, decoded); err != nil {
 				t.Fatal(err)

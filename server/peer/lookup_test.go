@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/proto/protocodec"
 )
 
 // emptyNode answers every lookup with a zero result.
@@ -81,14 +82,14 @@ func BenchmarkLookupRequest(b *testing.B) {
 			var buffers sync.Pool
 			size := 0
 			for b.Loop() {
-				data, err := lookupsToProto(qs).MarshalVT()
+				data, err := protocodec.Append(nil, lookupsToProto(qs))
 				if err != nil {
 					b.Fatal(err)
 				}
 				size = len(data)
 
 				req := new(peerv1.LookupRequest)
-				if err := req.UnmarshalVT(data); err != nil {
+				if err := protocodec.Unmarshal(data, req); err != nil {
 					b.Fatal(err)
 				}
 				if _, err := serveLookup(b.Context(), emptyNode{}, &buffers, graph.ReadOptions{}, req); err != nil {

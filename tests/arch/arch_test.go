@@ -116,7 +116,6 @@ var owners = []owner{
 		[]string{"tests/e2e"},
 	},
 	{"github.com/grpc-ecosystem/grpc-gateway/v2", []string{"server/internal/web/..."}, nil},
-	{"github.com/planetscale/vtprotobuf", []string{"proto/..."}, nil},
 	{"github.com/spf13/cobra", []string{"server/command", "cmd/..."}, nil},
 	{"github.com/spf13/pflag", []string{"server/command", "cmd/..."}, nil},
 	{"go.yaml.in/yaml/v4", []string{"kv/datadir", "graph", "server/...", "cmd/..."}, []string{"tests/..."}},

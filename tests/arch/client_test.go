@@ -7,7 +7,6 @@ import (
 
 // clientLibraries lists the third-party packages that the Go client may depend on.
 var clientLibraries = []string{
-	"github.com/planetscale/vtprotobuf/protohelpers",
 	"google.golang.org/grpc/...", "google.golang.org/protobuf/...", "google.golang.org/genproto/...",
 }
 
