@@ -17,7 +17,7 @@ const (
 	// memoryPerWeight is the memory that one byte of the limit stands for.
 	memoryPerWeight = 3
 	// tinyBytes is the size up to which a request is not measured, because it cannot take much memory.
-	tinyBytes = 256
+	tinyBytes = 512
 	// maxListItems is far above the limit of any list, so that a handler can name its own limit for most mistakes.
 	maxListItems = 10 * graph.MaxBatch
 
