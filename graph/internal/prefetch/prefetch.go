@@ -126,10 +126,9 @@ func (p *Prefetcher) Start(commands [][]byte, plan func(job *Job, command []byte
 
 	var wanted [numKinds]bool
 	for kind := range wanted {
-		credit := p.credit[kind].Load()
-		wanted[kind] = credit > 0 && cost > 0
+		wanted[kind] = p.credit[kind].Load() > 0 && cost > 0
 		if wanted[kind] {
-			p.credit[kind].Add(-min(cost, credit))
+			p.credit[kind].Add(-cost) // Without a debt, one fast read would pay for inspecting a whole entry.
 		}
 	}
 	if wanted == [numKinds]bool{} {
