@@ -22,7 +22,7 @@ func (s *lianaServer) HideUsers(ctx context.Context, n int) error {
 	ids := idFormat{s.opts.UUIDs}
 
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(64)
+	group.SetLimit(500) // In a cluster, each call mostly waits for the other nodes to learn of it.
 	for i := range uint64(n) {
 		group.Go(func() error {
 			user := client.V(userType, ids.format(firstID+i))
