@@ -15,6 +15,9 @@
 // JSON calls enter at step 2 through internal/inproc and are authorized there. The role and
 // request class of each method are declared in its .proto file (methods.go).
 //
+// Multiplexed calls share a stream, which is authorized once (multiplex.go), and may move to a connection of
+// their own (link.go).
+//
 // Under overload, graph.Router decides which writes to admit. This package delays the responses to
 // rejected writes, which slows down retries. It also reserves capacity for reads, so that queued
 // writes cannot lock out point reads (overload.go).

@@ -32,7 +32,7 @@
 // The server first sends a ready record. It then sends one response, error or declined record for
 // each call, in any order. Its last record has the kind end:
 //
-//	3 ready     The server has accepted the stream.
+//	3 ready     The server has accepted the stream. The payload is empty, or a ticket for a link.
 //	4 response  The payload is the response.
 //	5 error     The payload is a google.rpc.Status.
 //	6 declined  The call was not started.
@@ -44,4 +44,24 @@
 //
 // Besides its records, a frame from the server can hold an announcement; see [Server.Announce]. A frame with
 // an announcement may have no records.
+//
+// # Links
+//
+// gRPC passes each message between two goroutines on each side, and copies it. A client can avoid that with a link,
+// which is a second connection to the same port, with the same TLS. The stream still authenticates the client, carries
+// the announcements and limits the life of the link.
+//
+// Before its first call, the client connects and sends "LIANA LINK 1\r\n\r\n" and the 16 bytes of the ticket. The
+// server repeats that greeting, or closes the connection. If anything fails, as it does behind most proxies, the client
+// uses the stream alone. Otherwise it sends all its records on the link, in frames with the usual limit:
+//
+//	size [4] | records
+//
+// Once the server has received such a frame, it answers in the same way. Before that, it can only send the end record,
+// and does so on the stream. The client closes the link after the end record. If either the stream or the link breaks,
+// so does the other.
+//
+// A link can also die silently, for example in a NAT. Each second in which the server has sent nothing, it therefore
+// sends a heartbeat: an empty message on the stream, and an empty frame on the link. If only the first arrives within
+// two seconds, the client breaks the link.
 package callmux

@@ -50,6 +50,10 @@ var errMalformed = status.Error(codes.InvalidArgument,
 var errMalformedTrace = status.Errorf(codes.InvalidArgument,
 	"records: a trace record must have at most %d bytes and directly precede its call", MaxTraceparentBytes)
 
+func errFrameSize(size int64, limit int) error {
+	return status.Errorf(codes.InvalidArgument, "records: got %d bytes (allowed: %d)", size, limit)
+}
+
 type record struct {
 	kind            kind
 	id              uint32

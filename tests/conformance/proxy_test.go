@@ -13,6 +13,9 @@ type proxy struct {
 	trap  atomic.Pointer[trap]
 	// redirect, if set, is the node that gets all new connections.
 	redirect atomic.Pointer[string]
+	// onlyGRPC makes the proxy close the plain connections, which do not start as HTTP/2 does.
+	onlyGRPC   atomic.Bool
+	plainBytes atomic.Int64 // what clients have sent on those, unless it was lost
 
 	mu        sync.Mutex
 	refusing  bool
@@ -36,6 +39,7 @@ type link struct {
 	client, node net.Conn
 	dropping     atomic.Bool // responses are lost
 	silent       atomic.Bool // requests are lost too
+	plain        atomic.Bool
 }
 
 func (l *link) close() {
@@ -84,10 +88,24 @@ func (p *proxy) forward(client net.Conn, addr string) {
 		pipe(node, client, func([]byte) bool { return !l.dropping.Load() })
 	}()
 	var recent []byte // It starts with the end of the previous read, because a marker may span two.
+	first := true
 	pipe(client, node, func(data []byte) bool {
 		if l.silent.Load() {
 			return false
 		}
+
+		if first {
+			first = false
+			l.plain.Store(data[0] != 'P')
+		}
+		if l.plain.Load() {
+			p.plainBytes.Add(int64(len(data)))
+			if p.onlyGRPC.Load() {
+				l.close()
+				return false
+			}
+		}
+
 		if t := p.trap.Load(); t != nil {
 			recent = append(recent[max(0, len(recent)-len(t.marker)+1):], data...)
 			if bytes.Contains(recent, t.marker) {
@@ -148,6 +166,18 @@ func (p *proxy) silence() {
 	for _, l := range p.links {
 		l.dropping.Store(true)
 		l.silent.Store(true)
+	}
+}
+
+// silencePlain is like silence for the plain connections alone.
+func (p *proxy) silencePlain() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.links {
+		if l.plain.Load() {
+			l.dropping.Store(true)
+			l.silent.Store(true)
+		}
 	}
 }
 

@@ -116,9 +116,12 @@ func TestClients(t *testing.T) {
 		s.run(t, "Periods", testPeriods)
 		s.run(t, "CountMembers", testCountMembers)
 		s.run(t, "Tracing", func(sc *scenario) { testTracing(sc, traces) })
+		s.run(t, "Links", testLinks)
 		s.run(t, "LostResponse", testLostResponse)
 		s.run(t, "UnknownOutcome", testUnknownOutcome)
 		s.run(t, "DeadConnections", testDeadConnections)
+		s.run(t, "RefusedLink", testRefusedLink)
+		s.run(t, "DeadLink", testDeadLink)
 		s.run(t, "SlowNode", testSlowNode)
 		s.run(t, "WriteHints", testWriteHints)
 		s.run(t, "KilledNode", testKilledNode)
@@ -146,6 +149,7 @@ func TestClients(t *testing.T) {
 			Schema: schema(), Secure: true, Config: fmt.Sprintf("limits: {max_calls: %d}", maxCalls),
 		})
 		s.run(t, "TLSAndKeys", testTLSAndKeys)
+		s.run(t, "Links", testLinks)
 		s.run(t, "Overload", testOverload)
 	})
 }

@@ -53,7 +53,8 @@ type Config struct {
 	// multiplexing, so that interceptors and stats handlers see every attempt.
 	// Replacing the dialer here disables the detection of unresponsive nodes, so use Dial for that.
 	DialOptions []grpc.DialOption
-	// Dial, if non-nil, opens the connection to a node's resolved address. The default uses TCP.
+	// Dial, if non-nil, opens the connection to a node's resolved address. The default uses TCP. It also gives
+	// each multiplexed stream a second connection, which saves CPU.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -62,6 +63,8 @@ type nodeSet struct {
 	conn        grpc.ClientConnInterface
 	openTimeout func() time.Duration // see callmux.ClientConfig
 	callers     callmux.Callers
+	// dialLink is nil if the streams must carry their own calls.
+	dialLink func(ctx context.Context, addr string) (net.Conn, error)
 
 	mu        sync.Mutex
 	ready     nodeGroup
@@ -90,20 +93,29 @@ func (s *nodeSet) setReady(addrs []string) {
 			continue
 		}
 
-		ctx := context.WithValue(context.Background(), preferredNode{}, addr)
-		n := &node{addr: addr, load: s.startLoad}
-		n.mux = callmux.NewClient(s.conn, callmux.ClientConfig{
-			StreamContext:  func() context.Context { return ctx },
-			OpenTimeout:    s.openTimeout,
-			Callers:        &s.callers,
-			OnAnnouncement: func(a *pb.Announcement) { s.setAnnouncement(n, a) },
-		})
 		// A random order keeps clients from visiting the nodes in step.
-		ready = slices.Insert(ready, rand.N(len(ready)+1), n)
+		ready = slices.Insert(ready, rand.N(len(ready)+1), s.newNodeLocked(addr))
 	}
 
 	s.ready = nodeGroup{nodes: ready}
 	s.replicas = newReplicaGroups(&s.ready)
+}
+
+func (s *nodeSet) newNodeLocked(addr string) *node {
+	ctx := context.WithValue(context.Background(), preferredNode{}, addr)
+	n := &node{addr: addr, load: s.startLoad}
+	cfg := callmux.ClientConfig{
+		StreamContext:  func() context.Context { return ctx },
+		OpenTimeout:    s.openTimeout,
+		Callers:        &s.callers,
+		OnAnnouncement: func(a *pb.Announcement) { s.setAnnouncement(n, a) },
+	}
+	if s.dialLink != nil {
+		cfg.DialLink = func(ctx context.Context) (net.Conn, error) { return s.dialLink(ctx, addr) }
+	}
+
+	n.mux = callmux.NewClient(s.conn, cfg)
+	return n
 }
 
 // setAnnouncement records which slots n serves.
