@@ -11,6 +11,7 @@ import io.grpc.ChannelCredentials;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
+import io.grpc.TlsChannelCredentials;
 import io.grpc.netty.shaded.io.grpc.netty.NettyChannelBuilder;
 import io.grpc.netty.shaded.io.netty.channel.EventLoop;
 import io.grpc.netty.shaded.io.netty.channel.MultiThreadIoEventLoopGroup;
@@ -74,6 +75,7 @@ final class Cluster {
     final RouteTable routes = new RouteTable();
     final boolean multiplexing;
     final CallObserver observer; // It may be null.
+    final LinkTls linkTls; // It is null without TLS.
     private final ChannelCredentials credentials;
     private final String apiKey;
     private final List<Endpoint> endpoints = new ArrayList<>();
@@ -113,6 +115,7 @@ final class Cluster {
             NettyChannelBuilder.forAddress(new InetSocketAddress(endpoint.port), credentials)
                     .overrideAuthority(endpoint.address);
         }
+        linkTls = config.tls == null ? null : new LinkTls((TlsChannelCredentials) config.tls);
 
         var threads = new DefaultThreadFactory("liana-io", true);
         loop = new MultiThreadIoEventLoopGroup(1, threads, NioIoHandler.newFactory()).next();
@@ -407,7 +410,7 @@ final class Cluster {
         }
 
         for (InetAddress ip : added) {
-            var node = new Node(this, new InetSocketAddress(ip, endpoint.port), endpoint.address);
+            var node = new Node(this, new InetSocketAddress(ip, endpoint.port), endpoint);
             endpoint.nodes.add(node);
             // A random order keeps clients from visiting the nodes in step.
             nodes.add(ThreadLocalRandom.current().nextInt(nodes.size() + 1), node);

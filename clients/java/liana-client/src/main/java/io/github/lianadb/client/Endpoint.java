@@ -16,12 +16,12 @@ final class Endpoint {
             "refusing to send the API key in clear text to another machine; set tls or allowInsecureApiKey";
 
     final String address;
+    final String host;
     final int port;
     final boolean literal;
     final List<Node> nodes = new ArrayList<>();
     boolean resolving;
     String error = "the name has not been resolved yet";
-    private final String host;
     private final boolean loopbackOnly;
 
     Endpoint(int index, String address, boolean loopbackOnly) {

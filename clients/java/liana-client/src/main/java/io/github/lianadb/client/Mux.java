@@ -23,9 +23,10 @@ import java.util.concurrent.Executor;
 /**
  * One stream that carries concurrent calls to a node, in the format that the Go package proto/callmux documents. A
  * frame is sent when the I/O thread has run the tasks that were already queued, so calls that are ready together
- * share a frame and none waits for a timer. Its state belongs to the I/O thread.
+ * share a frame and none waits for a timer. The frames use a {@link Link} if the node offers one. Its state belongs to
+ * the I/O thread.
  */
-final class Mux extends ClientCall.Listener<CallFrame> {
+final class Mux extends ClientCall.Listener<CallFrame> implements Link.Listener {
     private static final byte CALL = 1, CANCEL = 2, READY = 3, RESPONSE = 4, ERROR = 5, DECLINED = 6, END = 7;
     private static final byte TRACE = 8;
     private static final int HEADER_BYTES = 14;
@@ -35,12 +36,15 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     private static final int MAX_CALLS = 512;
     /** A live node answers the cancellation of an abandoned call in this time, which shows that the stream works. */
     private static final int GRACE_TICKS = 2;
+    /** After the stream has ended, its last responses have this long to arrive on the link. */
+    private static final int LINGER_SECONDS = 10;
 
     private final Node node;
     private final Executor loop;
     private final ClientCall<CallFrame, CallFrame> stream;
     private final Map<Integer, Attempt> inFlight = new HashMap<>();
     private final ByteBuffer frame = ByteBuffer.allocate(60 << 10).order(ByteOrder.LITTLE_ENDIAN);
+    private Link link; // It is null unless it is being opened or carries the records.
     private int lastId;
     private int silentTicks; // ticks spent waiting since the last message
     private boolean stuck;
@@ -67,7 +71,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     boolean offer(Attempt attempt) {
         Call<?, ?> call = attempt.call;
         int size = call.request.size();
-        if (!ready || draining || size > MAX_REQUEST_BYTES || full() || !stream.isReady()) {
+        if (!ready || draining || size > MAX_REQUEST_BYTES || full() || !isWritable()) {
             return false;
         }
 
@@ -94,6 +98,10 @@ final class Mux extends ClientCall.Listener<CallFrame> {
         return true;
     }
 
+    private boolean isWritable() {
+        return link != null ? link.isWritable() : stream.isReady();
+    }
+
     /** Prepares the frame for the records of one call, which must stay together. */
     private void makeRoom() {
         if (frame.position() >= FULL_FRAME_BYTES) {
@@ -109,8 +117,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
 
     private void flush() {
         if (!closed && frame.position() > 0) {
-            var records = UnsafeByteOperations.unsafeWrap(Arrays.copyOf(frame.array(), frame.position()));
-            stream.sendMessage(CallFrame.newBuilder().setRecords(records).build());
+            sendFrame();
         }
         frame.clear();
         if (draining && !closed && inFlight.isEmpty()) {
@@ -120,6 +127,15 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             } else {
                 stream.halfClose();
             }
+        }
+    }
+
+    private void sendFrame() {
+        if (link != null) {
+            link.send(frame.array(), frame.position());
+        } else {
+            var records = UnsafeByteOperations.unsafeWrap(Arrays.copyOf(frame.array(), frame.position()));
+            stream.sendMessage(CallFrame.newBuilder().setRecords(records).build());
         }
     }
 
@@ -144,24 +160,31 @@ final class Mux extends ClientCall.Listener<CallFrame> {
 
     @Override
     public void onMessage(CallFrame message) {
-        node.received = true;
-        silentTicks = 0;
         if (message.hasAnnouncement()) {
             node.onAnnouncement(message.getAnnouncement());
         }
+        if (link != null && link.wasOpened() && message.getSerializedSize() == 0) {
+            link.expectHeartbeat();
+        }
+        onRecords(message.getRecords());
+    }
 
-        ByteString encoded = message.getRecords();
+    @Override
+    public void onRecords(ByteString encoded) {
+        node.received = true;
+        silentTicks = 0;
+
         ByteBuffer records = encoded.asReadOnlyByteBuffer().slice().order(ByteOrder.LITTLE_ENDIAN);
-        // If this method throws because a record is malformed, gRPC cancels the stream and calls onClose.
+        // If this method throws because a record is malformed, the stream or the link closes.
         for (int at = 0; at < records.limit(); ) {
             int start = at + HEADER_BYTES + Byte.toUnsignedInt(records.get(at + 9));
             int size = Objects.checkIndex(records.getInt(at + 10), records.limit() - start + 1);
             byte kind = records.get(at);
             switch (kind) {
-                case READY -> ready = true;
+                case READY -> onReady(encoded.substring(start, start + size));
                 case RESPONSE, ERROR, DECLINED ->
                         complete(kind, records.getInt(at + 1), encoded.substring(start, start + size));
-                case END -> takeAll().forEach(node::sendUnary);
+                case END -> onEnd();
                 default -> throw new IllegalStateException("a multiplexed record has the unknown kind " + kind);
             }
             at = start + size;
@@ -169,6 +192,45 @@ final class Mux extends ClientCall.Listener<CallFrame> {
 
         if (draining) {
             flush();
+        }
+    }
+
+    private void onReady(ByteString ticket) {
+        link = draining ? null : node.openLink(ticket, this);
+        ready = link == null;
+    }
+
+    @Override
+    public void onLinkOpen() {
+        ready = true;
+    }
+
+    private void onEnd() {
+        takeAll().forEach(node::sendUnary);
+        closeLink();
+    }
+
+    private void closeLink() {
+        if (link != null) {
+            link.close();
+            link = null;
+        }
+    }
+
+    @Override
+    public void onLinkClose(String cause) {
+        if (link == null) {
+            return; // This side has closed it.
+        }
+
+        boolean wasOpened = link.wasOpened();
+        link = null;
+        if (wasOpened) {
+            stream.cancel(cause, null);
+            fail(cause);
+        } else {
+            node.onLinkRefused();
+            ready = true;
         }
     }
 
@@ -201,10 +263,21 @@ final class Mux extends ClientCall.Listener<CallFrame> {
 
     @Override
     public void onClose(Status status, Metadata trailers) {
+        if (status.isOk() && link != null && link.wasOpened()) {
+            closed = true;
+            draining = true;
+            link.closeAfter(LINGER_SECONDS);
+            return;
+        }
+
+        closeLink();
+        fail(LianaException.of(status, trailers).text());
+    }
+
+    private void fail(String cause) {
         closed = true;
         // The stream's own code could wrongly suggest that the calls were rejected and had no effect.
         for (Attempt attempt : takeAll()) {
-            String cause = LianaException.of(status, trailers).text();
             attempt.onFailure(LianaException.of(Code.UNAVAILABLE, "the call stream broke: " + cause));
         }
     }

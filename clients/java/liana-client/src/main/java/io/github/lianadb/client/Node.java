@@ -37,6 +37,8 @@ final class Node extends Balancer.Member {
     private static final int SERVING = 1;
     /** The interval between attempts to open a stream limits the cost of a server that rejects them. */
     private static final long REOPEN_NANOS = 250_000_000;
+    /** A node goes without links for this time after one has failed to open. A proxy is the usual reason. */
+    private static final long RELINK_NANOS = TimeUnit.MINUTES.toNanos(10);
     /** With this many streams, one client can fill half of the multiplexed calls that a server allows. */
     private static final int MAX_STREAMS = 4;
     private static final int CONNECT_TICKS = 40;
@@ -59,10 +61,11 @@ final class Node extends Balancer.Member {
     long checkedAt = System.nanoTime() - TimeUnit.HOURS.toNanos(1);
 
     private final Cluster cluster;
-    private final String authority;
+    private final Endpoint endpoint;
     private ManagedChannel channel;
     private final List<Mux> streams = new ArrayList<>(); // oldest first
     private long nextOpen = System.nanoTime();
+    private long nextLink = nextOpen;
     private final List<Probe> probes = new ArrayList<>(); // those in flight, oldest first
     private Witness witness;
     private boolean slow; // Something was overdue in this tick.
@@ -72,11 +75,11 @@ final class Node extends Balancer.Member {
     private int failedProbes;
     private boolean closed;
 
-    Node(Cluster cluster, InetSocketAddress address, String authority) {
+    Node(Cluster cluster, InetSocketAddress address, Endpoint endpoint) {
         this.cluster = cluster;
         this.address = address;
-        this.authority = authority;
-        channel = cluster.newChannel(address, authority);
+        this.endpoint = endpoint;
+        channel = cluster.newChannel(address, endpoint.address);
         probe();
     }
 
@@ -120,6 +123,21 @@ final class Node extends Balancer.Member {
         if (streamWithRoom() == null) {
             openStream(System.nanoTime());
         }
+    }
+
+    /** Starts to open a link for a stream, or returns null if the stream must carry its own records. */
+    Link openLink(ByteString ticket, Link.Listener listener) {
+        if (ticket.size() != Link.TICKET_BYTES || System.nanoTime() - nextLink < 0) {
+            return null;
+        }
+
+        var link = new Link(cluster.loop, ticket, listener);
+        link.connect(address, cluster.linkTls == null ? null : cluster.linkTls.newHandler(endpoint));
+        return link;
+    }
+
+    void onLinkRefused() {
+        nextLink = System.nanoTime() + RELINK_NANOS;
     }
 
     void onAnnouncement(Announcement latest) {
@@ -269,7 +287,7 @@ final class Node extends Balancer.Member {
             channel = witness.channel;
             witness = null;
         } else {
-            channel = cluster.newChannel(address, authority);
+            channel = cluster.newChannel(address, endpoint.address);
         }
         silentTicks = 0;
         state = State.UNREACHABLE;
@@ -288,7 +306,7 @@ final class Node extends Balancer.Member {
     }
 
     private final class Witness extends ClientCall.Listener<Int32Value> {
-        final ManagedChannel channel = cluster.newChannel(address, authority);
+        final ManagedChannel channel = cluster.newChannel(address, endpoint.address);
         int ticks;
         boolean responded;
 
