@@ -38,6 +38,11 @@ const (
 	minReadCredit = 8 * time.Microsecond
 	maxCredit     = 50 * time.Millisecond
 
+	// A read that takes diskReadTime has probably waited for the disk. It earns diskWeight times its duration, because
+	// such waits add up to a long pause of the shard if an entry has several, whereas a plan only takes CPU time.
+	diskReadTime = 100 * time.Microsecond
+	diskWeight   = 8
+
 	stackBytes  = 10 << 10 // that a task needs; the runtime rounds it up to 16 KiB
 	maxWorkers  = 16       // goroutines per entry
 	maxRowBytes = 8 << 20  // of the rows that a job keeps
@@ -61,6 +66,9 @@ type row struct {
 func New(views *view.Publisher) *Prefetcher { return &Prefetcher{views: views} }
 
 func (p *Prefetcher) earn(kind Kind, took time.Duration) {
+	if took >= diskReadTime {
+		took *= diskWeight
+	}
 	if credit := &p.credit[kind]; credit.Load() < int64(maxCredit) {
 		credit.Add(int64(min(max(took, minReadCredit), maxCredit)))
 	}
