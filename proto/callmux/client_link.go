@@ -1,11 +1,9 @@
 package callmux
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"io"
-	"sync/atomic"
 	"time"
 )
 
@@ -14,29 +12,13 @@ const (
 	// nothing reaches the server. Callers write their own frames, and nothing could interrupt them.
 	LinkWriteBytes = maxUnconfirmedBytes + maxCallFrameBytes
 
-	// heartbeatTimeout is how long a link may stay silent after a heartbeat has arrived on its stream.
-	heartbeatTimeout = 2 * time.Second
 	// relinkInterval is how long a client does without links after one has failed to open. A proxy is the usual reason.
 	relinkInterval = 10 * time.Minute
 )
 
-// A clientLink is the client's side of a link.
-type clientLink struct {
-	link
-	reads atomic.Uint64 // counts the reads of the connection, which show progress even within a large frame
-}
-
-// Read reads from the connection.
-func (l *clientLink) Read(b []byte) (int, error) {
-	defer l.reads.Add(1)
-	return l.conn.Read(b)
-}
-
-var errSilentLink = errors.New("the connection for its frames is silent")
-
 // tryLink opens a link for the payload of a ready record. It returns nil if the stream must carry its own records.
 // Only the goroutine that opens a stream may call it.
-func (c *Client) tryLink(ctx context.Context, offer []byte) *clientLink {
+func (c *Client) tryLink(ctx context.Context, offer []byte) *link {
 	if c.cfg.DialLink == nil || len(offer) != len(ticket{}) || time.Now().Before(c.nextLink) {
 		return nil
 	}
@@ -51,14 +33,13 @@ func (c *Client) tryLink(ctx context.Context, offer []byte) *clientLink {
 	return l
 }
 
-func (c *Client) openLink(ctx context.Context, ticket []byte) *clientLink {
+func (c *Client) openLink(ctx context.Context, ticket []byte) *link {
 	conn, err := c.cfg.DialLink(ctx)
 	if err != nil {
 		return nil
 	}
 
-	l := &clientLink{link: link{conn: conn}}
-	l.in = bufio.NewReaderSize(l, linkBufferBytes)
+	l := newLink(conn, conn)
 	stop := context.AfterFunc(ctx, l.close)
 	_, err = conn.Write(append([]byte(linkGreeting), ticket...))
 	accepted := err == nil && l.readGreeting()
@@ -87,12 +68,10 @@ func (s *clientStream) receiveLinkLoop() {
 
 // watchLoop reads the gRPC stream beside a link, so that its announcements arrive and the link ends with it.
 func (s *clientStream) watchLoop() {
-	var reads uint64 // at the previous heartbeat
 	frame, err := s.rpc.Recv()
 	for err == nil && len(frame.Records) == 0 {
 		if frame.Announcement == nil {
-			s.expectHeartbeat(reads)
-			reads = s.link.reads.Load()
+			s.answerHeartbeat()
 		}
 		frame, err = s.rpc.Recv()
 	}
@@ -109,14 +88,27 @@ func (s *clientStream) watchLoop() {
 	}
 }
 
-// expectHeartbeat breaks the stream unless the link soon has had more than the given number of reads. The link's part
-// of a heartbeat may arrive before or after the stream's.
-func (s *clientStream) expectHeartbeat(reads uint64) {
-	time.AfterFunc(heartbeatTimeout, func() {
-		if s.link.reads.Load() == reads {
-			s.end(brokenResult(errSilentLink))
-		}
-	})
+// answerHeartbeat checks the link, and makes sendLoop send a heartbeat so that the server can do the same.
+func (s *clientStream) answerHeartbeat() {
+	s.link.expectHeartbeat(func(err error) { s.end(brokenResult(err)) })
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.heartbeat = true
+	s.sendable.Signal()
+}
+
+// sendHeartbeatLocked releases the lock while it sends.
+func (s *clientStream) sendHeartbeatLocked() error {
+	s.heartbeat = false
+	s.sending = true
+	s.mu.Unlock()
+
+	err := s.link.sendHeartbeat(s.rpc)
+
+	s.mu.Lock()
+	s.sending = false
+	return err
 }
 
 func startsWith(records []byte, k kind) bool {

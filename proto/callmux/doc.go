@@ -61,7 +61,8 @@
 // and does so on the stream. The client closes the link after the end record. If either the stream or the link breaks,
 // so does the other.
 //
-// A link can also die silently, for example in a NAT. Each second in which the server has sent nothing, it therefore
-// sends a heartbeat: an empty message on the stream, and an empty frame on the link. If only the first arrives within
-// two seconds, the client breaks the link.
+// A link can also die silently, in one direction or in both. The server therefore sends a heartbeat each second: an
+// empty message on the stream, and an empty frame on the link. The client answers each with a heartbeat of its own.
+// Either side breaks the link if it gets a heartbeat on the stream, and the link has been silent since the previous one
+// and stays so for two seconds.
 package callmux

@@ -6,15 +6,22 @@ import (
 	"io"
 	"net"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const (
 	// linkGreeting starts a link in both directions. A proxy rejects it without waiting for more: it has the form of a
 	// whole HTTP/1.1 request, and with the ticket it is longer than the preface of HTTP/2.
 	linkGreeting = "LIANA LINK 1\r\n\r\n"
+
+	// heartbeatTimeout is how long a link may stay silent after a heartbeat has arrived on its stream.
+	heartbeatTimeout = 2 * time.Second
 
 	frameSizeBytes  = 4
 	linkBufferBytes = 32 << 10
@@ -29,6 +36,51 @@ type link struct {
 	conn net.Conn
 	in   *bufio.Reader // reads conn
 	out  []byte
+
+	reads            atomic.Uint64 // counts the reads of conn, which show progress even within a large frame
+	readsAtHeartbeat uint64        // belongs to the goroutine that reads the stream
+}
+
+// newLink returns a link that writes to conn, and reads it through in.
+func newLink(conn net.Conn, in io.Reader) *link {
+	l := &link{conn: conn}
+	l.in = bufio.NewReaderSize(countingReader{in, &l.reads}, linkBufferBytes)
+	return l
+}
+
+type countingReader struct {
+	io.Reader
+	reads *atomic.Uint64
+}
+
+func (r countingReader) Read(b []byte) (int, error) {
+	defer r.reads.Add(1)
+	return r.Reader.Read(b)
+}
+
+var errSilentLink = status.Error(codes.Unavailable, "the connection for its frames is silent")
+
+// expectHeartbeat notes a heartbeat on the stream. It calls fail if the link has been silent since the previous one,
+// and stays so. The link's part of a heartbeat may arrive before or after the stream's.
+func (l *link) expectHeartbeat(fail func(error)) {
+	before := l.readsAtHeartbeat
+	if l.readsAtHeartbeat = l.reads.Load(); l.readsAtHeartbeat != before {
+		return
+	}
+
+	time.AfterFunc(heartbeatTimeout, func() {
+		if l.reads.Load() == before {
+			fail(errSilentLink)
+		}
+	})
+}
+
+// sendHeartbeat sends an empty message on the stream, and an empty frame. It returns only the error of the stream,
+// because the goroutine that receives the frames decides what the end of the link means.
+func (l *link) sendHeartbeat(stream interface{ Send(*pb.CallFrame) error }) error {
+	err := stream.Send(new(pb.CallFrame))
+	_ = l.send(nil)
+	return err
 }
 
 func (l *link) close() { _ = l.conn.Close() }

@@ -55,7 +55,7 @@ func (e *env) dialLink(ctx context.Context) (net.Conn, error) {
 	serve := e.links.serve
 	if serve == nil {
 		serve = func(conn net.Conn) {
-			e.server.AcceptLink(conn, bufio.NewReader(conn), func(context.Context) bool { return !e.links.refused })
+			e.server.AcceptLink(conn, conn, func(context.Context) bool { return !e.links.refused })
 		}
 	}
 
@@ -142,7 +142,7 @@ func TestStreamCarriesTheCallsIfItsLinkFails(t *testing.T) {
 
 func acceptWith(s *Server) func(net.Conn) {
 	return func(conn net.Conn) {
-		s.AcceptLink(conn, bufio.NewReader(conn), func(context.Context) bool { return true })
+		s.AcceptLink(conn, conn, func(context.Context) bool { return true })
 	}
 }
 
@@ -153,6 +153,8 @@ func TestBrokenLinkFailsAndCancelsItsCalls(t *testing.T) {
 			c.dropsReads.Store(true)
 			c.dropsWrites.Store(true)
 		},
+		"silent toward the client": func(c *faultyConn) { c.dropsReads.Store(true) },
+		"silent toward the server": func(c *faultyConn) { c.dropsWrites.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runLinked(t, func(t *testing.T, e *env) {
@@ -174,6 +176,24 @@ func TestBrokenLinkFailsAndCancelsItsCalls(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLinkThatLosesItsResponsesBreaksAlthoughTheServerIsBusy(t *testing.T) {
+	runLinked(t, func(t *testing.T, e *env) {
+		e.links.latest.Load().dropsReads.Store(true)
+		result := e.start(t.Context(), "a")
+		for range 50 {
+			time.Sleep(100 * time.Millisecond)
+			e.start(t.Context(), "a")
+		}
+
+		select {
+		case got := <-result:
+			want(t, "result", got, "Unavailable")
+		default:
+			t.Error("the first call is still waiting")
+		}
+	})
 }
 
 func TestCallIsDeclinedIfItsStreamEndsBeforeTheFirstFrameArrives(t *testing.T) {
@@ -271,7 +291,7 @@ func FuzzLinkReceive(f *testing.F) {
 
 		var got, records []byte
 		var err error
-		for l := (link{in: bufio.NewReaderSize(bytes.NewReader(input), int(buffer))}); err == nil; {
+		for l := (&link{in: bufio.NewReaderSize(bytes.NewReader(input), int(buffer))}); err == nil; {
 			records, err = l.receive(records, maxCallFrameBytes)
 			if len(records) > maxCallFrameBytes {
 				t.Fatalf("got a frame of %d bytes", len(records))

@@ -7,12 +7,10 @@ import (
 	"io"
 	"net"
 	"time"
-
-	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const (
-	// heartbeatInterval is how often a stream with a link checks whether it has sent anything.
+	// heartbeatInterval is how often a stream with a link sends a heartbeat.
 	heartbeatInterval = time.Second
 	// lingerTime is how long a stream waits after its end record for the client to close the link. If the server closed
 	// a socket while calls arrive, the client's system could discard the last responses.
@@ -30,8 +28,8 @@ func StartsLink(in *bufio.Reader) bool {
 // succeeded or failed. in must read conn, and the Close method of conn must not wait for the client.
 //
 // admit gets the context of that stream. If it returns false, the connection is closed, and the stream goes on without.
-func (s *Server) AcceptLink(conn net.Conn, in *bufio.Reader, admit func(stream context.Context) bool) {
-	l := &link{conn: conn, in: in}
+func (s *Server) AcceptLink(conn net.Conn, in io.Reader, admit func(stream context.Context) bool) {
+	l := newLink(conn, in)
 	stream := s.redeemTicket(l)
 	if stream == nil || !admit(stream.values) || !stream.attach(l) {
 		l.close()
@@ -124,19 +122,21 @@ func (s *serverStream) heartbeatLoop() {
 		}
 
 		s.mu.Lock()
-		if s.quiet {
-			s.heartbeat = true
-			s.sendable.Signal()
-		}
-		s.quiet = true
+		s.heartbeat = true
+		s.sendable.Signal()
 		s.mu.Unlock()
 	}
 }
 
-// sendHeartbeat sends an empty message, and an empty frame on the link.
-func (s *serverStream) sendHeartbeat() error {
-	_ = s.link.send(nil) // receiveLinkLoop decides whether the end of the link breaks the stream.
-	return s.rpc.Send(new(pb.CallFrame))
+// checkLink handles the client's heartbeat on the stream.
+func (s *serverStream) checkLink() {
+	s.mu.Lock()
+	l := s.link
+	s.mu.Unlock()
+
+	if l != nil {
+		l.expectHeartbeat(s.drain)
+	}
 }
 
 // closeLink closes the link of a stream that has ended, if it has one.

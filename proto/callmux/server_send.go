@@ -17,17 +17,16 @@ func (s *serverStream) sendLoop() {
 	timeout := time.AfterFunc(maxSendTime, s.abort)
 	timeout.Stop()
 
-	var frame pb.CallFrame
+	var out outgoing
 	failed := false
 	for last := false; !last; {
-		var l *link
-		l, last = s.nextFrame(&frame)
+		last = s.nextFrame(&out)
 		if failed {
 			continue
 		}
 
 		timeout.Reset(maxSendTime)
-		err := s.send(&frame, l)
+		err := s.send(&out)
 		if !timeout.Stop() {
 			return // abort ends the stream.
 		}
@@ -40,12 +39,23 @@ func (s *serverStream) sendLoop() {
 	close(s.ended)
 }
 
-// send sends a frame. Its records go to l unless that is nil.
-func (s *serverStream) send(frame *pb.CallFrame, l *link) error {
-	if len(frame.Records) == 0 && frame.Announcement == nil {
-		return s.sendHeartbeat()
+// outgoing is what sendLoop sends next.
+type outgoing struct {
+	frame     pb.CallFrame
+	link      *link // nil unless the server has accepted one
+	linked    bool  // the link carries the records
+	heartbeat bool
+}
+
+func (s *serverStream) send(out *outgoing) error {
+	if out.heartbeat {
+		if err := out.link.sendHeartbeat(s.rpc); err != nil {
+			return err
+		}
 	}
-	if l == nil {
+
+	frame := &out.frame
+	if len(frame.Records) > 0 && !out.linked {
 		return s.rpc.Send(frame)
 	}
 
@@ -57,7 +67,7 @@ func (s *serverStream) send(frame *pb.CallFrame, l *link) error {
 	if len(frame.Records) == 0 {
 		return nil
 	}
-	return l.send(frame.Records)
+	return out.link.send(frame.Records)
 }
 
 // abort ends a stream whose sendLoop is blocked. It cancels the calls and discards their responses.
@@ -71,9 +81,9 @@ func (s *serverStream) abort() {
 	close(s.ended)
 }
 
-// nextFrame waits for something to send and stores it in frame. It takes ownership of the frame's previous
-// buffer, in which the stream collects the next records. l is the link for those, or nil.
-func (s *serverStream) nextFrame(frame *pb.CallFrame) (l *link, last bool) {
+// nextFrame waits for something to send and stores it in out. It takes ownership of the frame's previous
+// buffer, in which the stream collects the next records.
+func (s *serverStream) nextFrame(out *outgoing) (last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(s.unsent) == 0 && s.announcement == nil && !s.heartbeat && (!s.draining || len(s.calls) > 0) {
@@ -88,16 +98,14 @@ func (s *serverStream) nextFrame(frame *pb.CallFrame) (l *link, last bool) {
 		s.mu.Lock()
 	}
 
+	frame := &out.frame
 	frame.Records, s.unsent = s.unsent, frame.Records[:0]
 	frame.Announcement, s.announcement = s.announcement, nil
-	s.heartbeat = false
-	s.quiet = s.quiet && len(frame.Records) == 0
+	out.heartbeat, s.heartbeat = s.heartbeat, false
+	out.link, out.linked = s.link, s.linked
 	s.writable.Broadcast()
 	if s.finished = s.draining && len(s.calls) == 0; s.finished {
 		frame.Records = record{kind: kindEnd}.appendTo(frame.Records)
 	}
-	if s.linked {
-		l = s.link
-	}
-	return l, s.finished
+	return s.finished
 }

@@ -80,8 +80,14 @@ func testDeadLink(sc *scenario) {
 		counter := tally{actor: a.connectTo(p.addrs...).within(2 * faultTimeout)}
 		counter.incrementUntil("a link carries the calls", func() bool { return p.plainBytes.Load() > 1000 })
 
-		p.silencePlain()
-		before := p.plainBytes.Load()
-		counter.incrementUntil("a new link carries the calls", func() bool { return p.plainBytes.Load() > before+1000 })
+		for _, lost := range []struct{ requests, responses bool }{{true, true}, {true, false}, {false, true}} {
+			p.silencePlain(lost.requests, lost.responses)
+			counter.increment()
+
+			before := p.plainBytes.Load()
+			counter.incrementUntil("a new link carries the calls", func() bool {
+				return p.plainBytes.Load() > before+1000
+			})
+		}
 	})
 }

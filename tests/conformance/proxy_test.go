@@ -169,14 +169,14 @@ func (p *proxy) silence() {
 	}
 }
 
-// silencePlain is like silence for the plain connections alone.
-func (p *proxy) silencePlain() {
+// silencePlain makes the existing plain connections lose their requests, their responses, or both.
+func (p *proxy) silencePlain(requests, responses bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, l := range p.links {
 		if l.plain.Load() {
-			l.dropping.Store(true)
-			l.silent.Store(true)
+			l.silent.Store(requests)
+			l.dropping.Store(responses)
 		}
 	}
 }

@@ -53,8 +53,8 @@ type Config struct {
 	// multiplexing, so that interceptors and stats handlers see every attempt.
 	// Replacing the dialer here disables the detection of unresponsive nodes, so use Dial for that.
 	DialOptions []grpc.DialOption
-	// Dial, if non-nil, opens the connection to a node's resolved address. The default uses TCP. It also gives
-	// each multiplexed stream a second connection, which saves CPU.
+	// Dial, if non-nil, opens the connection to a node's resolved address. The default uses TCP. Setting Dial
+	// disables the second connection of each multiplexed stream, so calls take a little more CPU time.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 

@@ -164,9 +164,18 @@ final class Mux extends ClientCall.Listener<CallFrame> implements Link.Listener 
             node.onAnnouncement(message.getAnnouncement());
         }
         if (link != null && link.wasOpened() && message.getSerializedSize() == 0) {
-            link.expectHeartbeat();
+            answerHeartbeat();
         }
         onRecords(message.getRecords());
+    }
+
+    /** Checks the link, and sends a heartbeat so that the server can do the same. */
+    private void answerHeartbeat() {
+        link.expectHeartbeat();
+        if (!closed) {
+            stream.sendMessage(CallFrame.getDefaultInstance());
+            link.send(frame.array(), 0);
+        }
     }
 
     @Override
