@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
@@ -24,7 +25,12 @@ func (u *user) change(method, path string) error {
 
 // startInMode replaces the service with one that has a mode of docs/migration.md.
 func (s *system) startInMode(t *testing.T, mode string) {
-	s.Kill()
+	// The service stops in order, as in a deployment. H2 may lose its last commits after repeated kills.
+	if s.Running() {
+		must(t, s.Cmd.Process.Signal(syscall.SIGTERM))
+		<-s.Exited()
+	}
+
 	args := append(slices.Clone(s.args), "--likes.migration-mode="+mode, "--likes.copy-timeout=1m")
 	s.service = startService(t, args...)
 }
