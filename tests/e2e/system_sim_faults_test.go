@@ -98,7 +98,10 @@ func (f systemFault) changesLinks() bool {
 func (s *systemRun) recordFault(name string) (end func()) {
 	n := s.faults.Add(1)
 	s.logf("fault %d starts: %s", n, name)
-	return func() { s.logf("fault %d ends: %s", n, name) }
+	return func() {
+		s.logf("fault %d ends: %s", n, name)
+		s.faultEnded.Notify()
+	}
 }
 
 // hurryClients makes the clients run without pauses for a while, so that a fault finds requests in flight.

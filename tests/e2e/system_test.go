@@ -17,6 +17,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/wait"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
@@ -113,6 +114,7 @@ type systemRun struct {
 	isDefaultSeed bool // the run must be short
 	isLastRound   bool
 	faults        atomic.Int64 // how many faultSequence has injected
+	faultEnded    wait.Notifier
 
 	countsMu sync.Mutex
 	counts   map[string]int // how often the run reached cases that depend on chance
@@ -422,7 +424,7 @@ func (s *systemRun) eventually(rng *rand.Rand, do nodeCall) error {
 func (s *systemRun) repeat(rng *rand.Rand, again func(error) bool, do nodeCall) error {
 	rng = forkRand(rng)
 	err := errors.New("no node is running")
-	for start := time.Now(); time.Since(start) < systemTimeout; time.Sleep(retryInterval + time.Since(start)/20) {
+	for start := time.Now(); time.Since(start) < systemTimeout; s.backOff(time.Since(start)) {
 		d := s.drawNode(rng)
 		if s.ctx.Err() != nil {
 			return context.Cause(s.ctx)
@@ -444,6 +446,21 @@ func (s *systemRun) repeat(rng *rand.Rand, again func(error) bool, do nodeCall) 
 		}
 	}
 	return fmt.Errorf("still failing after %v: %w", systemTimeout, err)
+}
+
+// backOff waits before the next attempt of a request that has failed for the given time.
+func (s *systemRun) backOff(elapsed time.Duration) {
+	// A single node serves nothing during most faults. A long pause could miss the moment between two of them, which
+	// together may exceed systemTimeout.
+	var faultEnded <-chan struct{}
+	if !s.config.cluster {
+		faultEnded = s.faultEnded.Changed()
+	}
+
+	select {
+	case <-time.After(retryInterval + elapsed/20):
+	case <-faultEnded:
+	}
 }
 
 // abortOn ends the run if err is not nil. It returns the run's first failure, if any.
