@@ -108,7 +108,7 @@ func (s *Set) LastChange(id uint32, slot graph.Slot) graph.Position {
 // IsLeader reports whether this node leads a shard and has applied all acknowledged writes.
 func (s *Set) IsLeader(id uint32) bool {
 	r := s.Get(id)
-	return r != nil && r.Views.IsLeader()
+	return r != nil && r.Leads()
 }
 
 // CanServeStale reports whether a local replica is fresh enough for MinimizeLatency reads.

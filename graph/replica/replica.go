@@ -42,6 +42,13 @@ type Replica struct {
 // Group returns the Raft group, or nil if it has not started yet.
 func (r *Replica) Group() *shard.Shard { return r.group.Load() }
 
+// Leads reports whether the replica leads its shard and has applied all acknowledged writes. Views.IsLeader alone
+// does not prove that, because a state machine that waits for its disk cannot be told that it has been replaced.
+func (r *Replica) Leads() bool {
+	group := r.Group()
+	return r.Views.IsLeader() && group != nil && group.IsServing()
+}
+
 func (r *Replica) runningGroup() (*shard.Shard, error) {
 	if group := r.Group(); group != nil {
 		return group, nil

@@ -91,8 +91,8 @@ func (r *Reader) checkLevel(
 	switch {
 	case level == graph.Linearizable:
 		return rep.ReadIndex(ctx)
-	case rep.Views.IsLeader():
-		if group := rep.Group(); group != nil && !group.WasPaused() {
+	case rep.Leads():
+		if !rep.Group().WasPaused() {
 			return nil
 		}
 		return rep.ReadIndex(ctx) // Another node may have been elected while the process was paused.
@@ -128,7 +128,7 @@ const readReplicaWait = 60 * time.Millisecond
 // milliseconds late, which is much longer than a round trip.
 func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required view.Freshness) (*view.View, error) {
 	requiresNothing := required.Position == 0 && len(required.Incoming) == 0
-	if requiresNothing || rep.Views.IsLeader() {
+	if requiresNothing || rep.Leads() {
 		return rep.Views.AcquireAt(ctx, r.tokenWaitTimeout, required)
 	}
 

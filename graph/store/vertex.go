@@ -149,7 +149,7 @@ func (r *Reader) VertexStates(
 	marksBytes := 0
 	for i, vertex := range vertices {
 		rep := r.replicas.Get(r.meta.ShardOf(graph.SlotOf(vertex)))
-		if rep == nil || !rep.Views.IsLeader() || r.checkLevel(ctx, rep, graph.MinimizeLatency, 0) != nil {
+		if rep == nil || !rep.Leads() || r.checkLevel(ctx, rep, graph.MinimizeLatency, 0) != nil {
 			states[i] = graph.VertexNotLocal
 			continue
 		}

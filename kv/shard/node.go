@@ -106,7 +106,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 	n.wg.Go(n.truncateLoop)
 	n.wg.Go(n.watchDisk)
 	n.wg.Go(n.watchDelay)
-	n.wg.Go(func() { n.pauses.run(n.stop) })
+	n.wg.Go(func() { n.pauses.run(n.stop, n.isRaftBlocked) })
 	return n, nil
 }
 

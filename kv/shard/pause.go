@@ -1,14 +1,15 @@
 package shard
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// pauseDetector detects that the process was suspended or starved of CPU. After a pause, a leader
-// may have been replaced without knowing it yet.
+// pauseDetector detects that the process was suspended or starved of CPU, or that Raft was blocked in a write and
+// so could not check its lease. After a pause, a leader may have been replaced without knowing it yet.
 type pauseDetector struct {
 	start     time.Time
 	limit     time.Duration // a longer gap between ticks is a pause
@@ -22,8 +23,13 @@ func newPauseDetector(limit time.Duration) *pauseDetector {
 
 func (p *pauseDetector) now() int64 { return int64(time.Since(p.start)) }
 
-func (p *pauseDetector) run(stop <-chan struct{}) {
+// run watches for pauses until stop is closed. blocked reports whether Raft has been in one write for the given time.
+func (p *pauseDetector) run(stop <-chan struct{}, blocked func(time.Duration) bool) {
 	wait.Every(stop, p.limit/5, func() {
+		if blocked(p.limit) {
+			p.resumedAt.Store(p.now())
+		}
+
 		p.lastPause()
 		p.lastTick.Store(p.now()) // Update lastTick after lastPause, which uses it to detect a gap.
 	})
@@ -39,7 +45,12 @@ func (p *pauseDetector) lastPause() int64 {
 	return p.resumedAt.Load()
 }
 
-// WasPaused reports whether the process was suspended or starved of CPU since the last successful
-// ReadIndex. If so, s.Leader may name a former leader and understate this replica's staleness.
+// isRaftBlocked reports whether the Raft goroutine of any replica has been in one write for at least d.
+func (n *Node) isRaftBlocked(d time.Duration) bool {
+	return slices.ContainsFunc(n.runningShards(), func(s *Shard) bool { return s.fsm.timers.RaftBlockedFor(d) })
+}
+
+// WasPaused reports whether the process was suspended, starved of CPU or blocked in a write of Raft since the last
+// successful ReadIndex. If so, s.Leader may name a former leader and understate this replica's staleness.
 // WasPaused is cheap enough to call for every read.
 func (s *Shard) WasPaused() bool { return s.verifiedAt.Load() < s.node.pauses.lastPause() }

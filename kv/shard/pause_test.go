@@ -32,7 +32,7 @@ func TestRunningProcessIsNotPaused(t *testing.T) {
 	stop, done := make(chan struct{}), make(chan struct{})
 	p.limit = 5 * time.Second
 	go func() {
-		p.run(stop)
+		p.run(stop, func(time.Duration) bool { return false })
 		close(done)
 	}()
 	close(stop)

@@ -3,6 +3,8 @@ package shard
 import (
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/lianadb/liana/kv"
 )
 
@@ -59,6 +61,12 @@ func (s *Shard) Fault() error { return s.fault.get() }
 func (s *Shard) HasLeader() bool {
 	_, leader := s.raft().LeaderWithID()
 	return leader != "" && (string(leader) != s.replica || s.proposer.openTerm.Load() != 0)
+}
+
+// IsServing reports whether this replica serves requests as the leader. The state machine may learn much later
+// that it does not, because that call waits for the entry that is being applied, which may wait for the disk.
+func (s *Shard) IsServing() bool {
+	return s.proposer.servingTerm.Load() != 0 && s.raft().State() == raft.Leader
 }
 
 // CaughtUp reports whether the replica has been up to date at some point since it started. Until

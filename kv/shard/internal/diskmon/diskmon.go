@@ -83,7 +83,12 @@ type Timers struct {
 func (r *Timers) DiskDelay() time.Duration { return r.Log.monitor.Gauge.Reported() }
 
 // RaftStalled reports whether the replica's Raft goroutine is blocked in a stalled write.
-func (r *Timers) RaftStalled() bool { return r.Log.stalled() || r.Stable.stalled() }
+func (r *Timers) RaftStalled() bool { return r.RaftBlockedFor(r.Log.limit) }
+
+// RaftBlockedFor reports whether the replica's Raft goroutine has been in one write for at least d.
+func (r *Timers) RaftBlockedFor(d time.Duration) bool {
+	return r.Log.hasRunFor(d) || r.Stable.hasRunFor(d)
+}
 
 // ApplyProblem describes a log entry that the replica has been applying for too long, or returns "". Time in
 // which the replica waits for a write to the store is left to Monitor.Check.
@@ -135,9 +140,9 @@ func (t *Timer) Stop() {
 // Running reports whether a call is in progress.
 func (t *Timer) Running() bool { return t.start.Load() != 0 }
 
-func (t *Timer) stalled() bool {
+func (t *Timer) hasRunFor(d time.Duration) bool {
 	start := t.start.Load()
-	return start != 0 && time.Duration(t.monitor.Now()-start) >= t.limit
+	return start != 0 && time.Duration(t.monitor.Now()-start) >= d
 }
 
 // Do runs call and measures its duration.
