@@ -1,8 +1,8 @@
 package datadir
 
 import (
-	"bytes"
 	"crypto/rand"
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/lianadb/liana/kv"
 )
@@ -59,13 +60,7 @@ func newIdentity(shards int, now time.Time) Identity {
 }
 
 // newUUID returns a random (version 4) UUID.
-func newUUID() string {
-	var b [16]byte
-	rand.Read(b[:])
-	b[6] = b[6]&0x0f | 0x40
-	b[8] = b[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
-}
+func newUUID() string { return uuid.NewV4().String() }
 
 func (id Identity) encode() ([]byte, error) {
 	b, err := json.MarshalIndent(identityJSON{Format: Format, Identity: id}, "", "  ")
