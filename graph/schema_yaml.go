@@ -158,7 +158,8 @@ func (c shapeChecker) check(n *yaml.Node, t reflect.Type, path string) error {
 	}
 
 	v := reflect.New(t).Elem()
-	ok := n.Kind == yaml.ScalarNode && n.ShortTag() != "!!float" && n.Decode(v.Addr().Interface()) == nil
+	wouldTruncate := n.ShortTag() == "!!float" && t.Kind() != reflect.String
+	ok := n.Kind == yaml.ScalarNode && !wouldTruncate && n.Decode(v.Addr().Interface()) == nil
 	switch {
 	case v.CanUint() && (!ok || v.IsZero()):
 		return shapeError(n, path, fmt.Sprintf("must be a positive %d-bit integer, or be omitted", t.Bits()))
