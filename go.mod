@@ -33,6 +33,7 @@ require (
 	github.com/lianadb/liana/clients/go v0.0.0
 	github.com/lianadb/liana/proto v0.0.0
 	github.com/minio/minio-go/v7 v7.4.1
+	github.com/ncruces/go-strftime v1.3.0
 	github.com/parquet-go/parquet-go v0.34.2
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.75.0

@@ -23,7 +23,7 @@ func (c *Conn) Key() (string, error) {
 		return "", nil
 	}
 
-	text, err := os.ReadFile(path)
+	text, err := ReadText(path)
 	if err != nil {
 		return "", Usagef("reading the API key: %v", err)
 	}

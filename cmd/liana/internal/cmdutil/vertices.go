@@ -7,8 +7,10 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -76,16 +78,20 @@ func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
 	}
 	defer file.Close()
 
-	lines := bufio.NewScanner(file)
+	lines := bufio.NewScanner(cli.DecodeText(file, encoding.Nop))
 	for n := 1; lines.Scan(); n++ {
-		if strings.TrimSpace(lines.Text()) == "" {
+		line := strings.TrimSpace(lines.Text())
+		if line == "" {
 			continue
+		}
+		if !utf8.ValidString(line) {
+			return nil, cli.Usagef("--vertices-file: line %d is not valid UTF-8; save the file as UTF-8", n)
 		}
 		if len(vertices) == maxFileVertices {
 			return nil, cli.Usagef("--vertices-file: has more than %d vertices; split it", maxFileVertices)
 		}
 
-		v, err := parseVertexLine(fmt.Sprintf("--vertices-file: line %d", n), lines.Text())
+		v, err := parseVertexLine(fmt.Sprintf("--vertices-file: line %d", n), line)
 		if err != nil {
 			return nil, err
 		}

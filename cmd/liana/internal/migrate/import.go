@@ -1,10 +1,10 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -58,7 +58,8 @@ func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) 
 		"skip the rows of deleted vertices, so that they stay deleted (default: reject those rows)")
 	flags.BoolVar(&f.RestoreErased, "restore-erased", false,
 		"bring back vertices that have been deleted, with their edges")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
+	flags.BoolVar(&f.dryRun, "dry-run", false,
+		"show how the first 10 rows are interpreted, check a whole file, and import nothing")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 }
 
@@ -176,12 +177,12 @@ func runImport(
 }
 
 func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, opts importer.Options) error {
-	preview, err := importer.Preview(ctx, source, datasource.NewTarget(env), opts)
-	if err != nil {
+	preview, err := importer.Preview(ctx, source, datasource.NewTarget(env), opts, env.Console)
+	if preview == nil {
 		return err
 	}
 
-	err = env.Out.Value(preview, func(w io.Writer) {
+	printErr := env.Out.Value(preview, func(w io.Writer) {
 		if preview.Format != "" {
 			fmt.Fprintf(w, "format: %s\n", cli.Escape(preview.Format))
 		}
@@ -191,11 +192,10 @@ func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, 
 		fmt.Fprintln(w, "dry run: nothing was imported")
 	})
 
-	if err == nil && slices.ContainsFunc(preview.Rows,
-		func(row datasource.PreviewRow) bool { return row.Rejected != "" }) {
-		return &cli.ExitError{Code: cli.ExitPartial}
+	if err == nil && preview.HasRejected() {
+		err = &cli.ExitError{Code: cli.ExitPartial}
 	}
-	return err
+	return cmp.Or(printErr, err)
 }
 
 // NewImportCommand returns the command "liana import".

@@ -24,12 +24,16 @@ func addFileFlags(f *datasource.FileOptions, cmd *cobra.Command, roles string) (
 			"(default: csv, or none for a delimiter such as '::')")
 	flags.StringVar(&f.Comment, "comment", "",
 		"prefix of comment lines, or none (default: # or %, if the file starts with such a line)")
+	flags.Uint16Var(&f.SkipLines, "skip-lines", 0, "number of lines to skip at the start, such as a title")
 	flags.StringSliceVar(&f.Nulls, "null", []string{`\N`, "NULL"},
 		"unquoted values that mean NULL in delimited text; '' for none")
 	flags.StringVar(&f.Encoding, "encoding", "",
-		"text encoding, such as windows-1252 or shift_jis (default: UTF-8, or UTF-16 with a byte order mark)")
+		"text encoding, such as gb18030, shift_jis or windows-1252 (default: UTF-8, or what a byte order mark says)")
 	flags.StringVar(&f.TimeZone, "time-zone", "",
-		"time zone of dates that do not have one, such as Europe/Berlin or +05:30 (default: UTC)")
+		"time zone of dates that do not have one, such as Europe/Berlin or +05:30 "+
+			"(default: UTC, but stop if an expiry, a period or a ranking depends on it)")
+	flags.StringVar(&f.TimeFormat, "time-format", "",
+		"format of all dates as in strftime, such as '%m/%d/%Y %H:%M' (default: any date that starts with the year)")
 	flags.StringArrayVar(&f.Where, "where", nil,
 		"read only the rows with COLUMN=VALUE or COLUMN!=VALUE; may be repeated, and several values of one column "+
 			"are alternatives; without a header, COLUMN is a number starting at 1")
@@ -59,13 +63,15 @@ field with a dash. Otherwise nothing is imported, and the error lists the column
 A status or a kind may need a filter or a label, because every row is imported if it is ignored.
 
 A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may have a fraction. The
-role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns.
+role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns. A date that does
+not start with the year needs --time-format.
 
 The role label or the flag --label gives an edge its label, and the role expire_at its expiry. With
 "labels: many", the labels of all rows of an edge are merged. If the label column holds codes,
 translate them as in --label up=1,down=-1.
 
-Nothing is imported either if the IDs have a wrapper such as "7", or if the times are in 1970.
+Nothing is imported either if the IDs have a wrapper such as "7", if the times are in 1970, or if a
+spreadsheet has added a row of totals or rounded the IDs. The spaces around an unquoted value are ignored.
 
 --where selects rows. With --duplicates newest, only the row with the latest time counts for each
 edge. It is chosen before --where applies, so a later dislike cancels a like.
@@ -74,11 +80,12 @@ Apart from --id-wrapper, string IDs are imported exactly, including leading zero
 several destination types, list them in --to and add a dst_type column. If there is a type column
 but no dst_type column, src and dst have the form type:id.
 
-The summary counts each row as created, existing, rejected or skipped. Rejected rows are reported with
-their line numbers. With --policy stop, an online import exits with code 1 at the first bad row, after
-importing all earlier rows. If the server rejects the row, for example because of max_out_degree,
-later rows that were already sent are imported too. With --policy skip, the import continues and
-exits with code 3, or with code 1 if every row of the file is rejected.
+The whole file is checked before the first write. With --policy stop, an invalid row ends the command
+with code 1, and nothing is imported. Standard input cannot be checked in advance, and neither can a
+row that the server rejects, for example because of max_out_degree. The earlier rows are then imported,
+and so are later ones that were already sent. With --policy skip, the import reports each bad row with
+its line number, continues, and exits with code 3, or with code 1 if every row is rejected. The summary
+counts each row as created, existing, rejected or skipped.
 
 To resume an interrupted import, run the same command again. Rows that were written after the
 last checkpoint then count as existing. The progress file is deleted when the import completes.
@@ -137,13 +144,17 @@ each row is one event, count the rows with the constant value:=1 in --columns an
 Every column must have a role, be used in --where, or be named in --ignore-columns.
 
 With the role day, each row sets one day of a metric that has periods with a step of 1d. The day
-must start where a period does, so --time-zone must match the metric's utc_offset. Such a row does
-not change the total, and a total counts in no period. Days that the metric does not keep are skipped.
+must start where a period does, so --time-zone must match the metric's utc_offset. If the column has
+times of day, each row instead counts in the period that contains it. The sum of a vertex's rows also
+becomes its total. If the vertex already has another total, choose with --totals. Days that the metric
+does not keep count only in the total.
 
-The import stops at a total if its metric would answer a window that omits a part of it. If you have
-the days, set periods.since in the schema to the first one, import them, and give the totals that day
-with --periods-since. Otherwise import the totals into a second metric, or raise periods.since to the
-next period. Windows that start before periods.since are refused.
+A sum is written whole or not at all, so --policy skip can omit a row of one only if its ID is invalid.
+
+A total without days counts in no period. The import stops at one if its metric would answer a window
+that omits a part of it. If you have the days, set periods.since in the schema to the first one, import
+them, and give the totals that day with --periods-since. Otherwise import the totals into a second
+metric, or raise periods.since to the next period. Windows that start before periods.since are refused.
 
 A counter that already has the value counts as existing, so it is safe to run the import again.
 Expired counters are skipped. So are derived counters, because Liana computes them from the edges.
@@ -166,6 +177,9 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
 	cmd.Flags().StringVar(&opts.Metric, "metric", "",
 		"metric of all rows, such as views, if the file has no metric column")
+	cmd.Flags().StringVar(&opts.Totals, "totals", "",
+		"with the role day, keep the totals, or write the sum of the days to them "+
+			"(default: sum, but stop if that would replace a total)")
 
 	configureImport(env, cmd, func(name string) (datasource.Source, error) {
 		for _, flag := range edgeImportFlags {

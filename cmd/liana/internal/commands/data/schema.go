@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
@@ -151,7 +151,7 @@ func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool
 
 func readFileOrStdin(stdin io.Reader, path string) ([]byte, error) {
 	if path == "-" {
-		return io.ReadAll(stdin)
+		return io.ReadAll(cli.DecodeText(stdin, encoding.Nop))
 	}
-	return os.ReadFile(path)
+	return cli.ReadText(path)
 }

@@ -6,7 +6,6 @@ import (
 	"io"
 	"regexp"
 	"slices"
-	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
@@ -16,34 +15,38 @@ type delimitedReader struct {
 	records    *recordReader
 	selection  Selection
 	skipHeader bool
-	names      []string // File.Names
-	// encoding is the name of the file's encoding, or "" for UTF-8.
-	encoding string
-	// checkText is true if values must be checked for signs of a wrong encoding.
-	checkText bool
-	fields    [][]byte
+	file       *File
+	// text is nil if the values need not be text. isUsed says for each position whether the value must be.
+	text   *textCheck
+	isUsed []bool
+	fields [][]byte
 }
 
-func newDelimitedReader(
-	data io.Reader, d dialect, s Selection, at Bookmark, in *input, names []string,
-) *delimitedReader {
-	checkText := in.encoding != ""
+func newDelimitedReader(data io.Reader, s Selection, at Bookmark, f *File) *delimitedReader {
+	d := f.dialect
 	if s.Verbatim {
 		d.nulls = nil
 		d.unknownEscapes = false
-	} else if !utf8.Valid(in.head) {
-		checkText = true
+		d.keepSpaces = true
 	}
 
-	return &delimitedReader{
+	r := &delimitedReader{
 		records:    newRecordReader(data, d, at),
 		selection:  s,
 		skipHeader: s.Header && at.Line == 0,
-		names:      names,
-		encoding:   in.encoding,
-		checkText:  checkText,
+		file:       f,
+		isUsed:     make([]bool, s.Width),
 		fields:     make([][]byte, len(s.Columns)),
 	}
+	if !s.Verbatim || f.in.encoding != "" {
+		r.text = &textCheck{in: f.in}
+	}
+	for _, column := range s.Columns {
+		if !column.Unchecked && 0 <= column.Index && column.Index < s.Width {
+			r.isUsed[column.Index] = true
+		}
+	}
+	return r
 }
 
 func (r *delimitedReader) Next(out *Record) error {
@@ -58,13 +61,8 @@ func (r *delimitedReader) Next(out *Record) error {
 		return err
 	}
 
-	if len(out.Fields) != r.selection.Width {
-		return Rejectf("the row has %s, want %d (see --columns and --delimiter)",
-			cli.Plural(len(out.Fields), "field"), r.selection.Width)
-	}
-	if r.selection.Header && slices.EqualFunc(out.Fields, r.names,
-		func(field []byte, name string) bool { return string(bytes.TrimSpace(field)) == name }) {
-		return Rejectf("the row repeats the header; if several files were concatenated, use --policy skip")
+	if err := r.checkFields(out.Number, out.Fields); err != nil {
+		return err
 	}
 
 	for i := range r.selection.Columns {
@@ -75,14 +73,48 @@ func (r *delimitedReader) Next(out *Record) error {
 			continue
 		}
 
-		if r.checkText && !isDecoded(field, r.encoding) {
-			return Rejectf("field %d: %s", index+1, encodingProblem(r.encoding))
-		}
 		if r.records.unknownEscapes && r.mayBeEscaped(field) {
 			return Rejectf("field %d: %s", index+1, ambiguousBackslash)
 		}
 	}
 	out.Fields = r.fields
+	return nil
+}
+
+// checkFields examines all fields of the record that starts on the given line.
+func (r *delimitedReader) checkFields(line uint64, fields [][]byte) error {
+	// If most rows end with a delimiter, the empty field after it is not a column. In a single row, it more likely
+	// follows a value that has lost its quotes.
+	width := r.selection.Width
+	hasValue := func(field []byte) bool { return len(field) > 0 }
+	if len(fields) == r.file.width && len(fields) > width && !slices.ContainsFunc(fields[width:], hasValue) {
+		fields = fields[:width]
+	}
+
+	if len(fields) != width {
+		return Rejectf("the row has %s, want %d (see --columns and --delimiter)",
+			cli.Plural(len(fields), "field"), width)
+	}
+	if r.selection.Header && slices.EqualFunc(fields, r.file.Names,
+		func(field []byte, name string) bool { return string(bytes.TrimSpace(field)) == name }) {
+		return Rejectf("the row repeats the header; if several files were concatenated, use --policy skip")
+	}
+
+	for _, i := range r.selection.Blank {
+		if hasValue(fields[i]) {
+			return Rejectf("column %d has no name, but the value %.80q; give it a role, or add --ignore-columns %[1]d",
+				i+1, fields[i])
+		}
+	}
+
+	if r.text == nil {
+		return nil
+	}
+	for i, field := range fields {
+		if err := r.text.check(line, field, r.isUsed[i]); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -103,20 +135,4 @@ func (r *delimitedReader) mayBeEscaped(field []byte) bool {
 		return true
 	}
 	return field[0] != '{' && mysqlEscape.Match(field)
-}
-
-// isDecoded reports whether text was valid in its original encoding. Decoders replace invalid input
-// with U+FFFD instead of failing.
-func isDecoded(text []byte, encoding string) bool {
-	if encoding == "" {
-		return utf8.Valid(text)
-	}
-	return !bytes.ContainsRune(text, utf8.RuneError)
-}
-
-func encodingProblem(encoding string) string {
-	if encoding == "" {
-		return "not valid UTF-8; name the file's encoding with --encoding, such as windows-1252"
-	}
-	return "not valid " + encoding + "; check --encoding"
 }

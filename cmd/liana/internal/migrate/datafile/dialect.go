@@ -40,6 +40,8 @@ type dialect struct {
 	// comment, if not empty, is the prefix of the lines to skip after the preamble.
 	comment string
 	nulls   []string
+	// keepSpaces is true if the spaces around an unquoted value are part of it.
+	keepSpaces bool
 }
 
 // validate checks the options and expands \t in the delimiter.
@@ -52,7 +54,7 @@ func (o *Options) validate() error {
 	if !slices.Contains([]string{"", quoteCSV, quoteBackslash, quoteEnclosed, quoteNone}, o.Quoting) {
 		return cli.Usagef("--quoting: want csv, backslash, enclosed or none, got %q", o.Quoting)
 	}
-	if _, err := encodingName(cmp.Or(o.Encoding, "utf-8")); err != nil {
+	if _, _, err := lookupEncoding(o.Encoding); err != nil {
 		return cli.Usagef("--encoding: want a name such as utf-8, utf-16le, windows-1252, shift_jis or gbk, got %q",
 			o.Encoding)
 	}
@@ -74,6 +76,10 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 	if declared, ok := strings.CutPrefix(lines[0], "sep="); ok && len(declared) == 1 { // Excel's convention
 		d.delimiter = cmp.Or(d.delimiter, declared)
 		d.preamble = 1
+	}
+	d.preamble = max(d.preamble, uint64(opts.SkipLines))
+	if d.preamble > uint64(len(lines)) {
+		return d, cli.Usagef("--skip-lines: the first %d KiB of the file have fewer lines", HeadBytes>>10)
 	}
 
 	comments := d.skipComments(lines, opts.Comment)
@@ -102,6 +108,7 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 		return d, cli.Usagef(`--quoting: %s requires a fixed --delimiter, such as '\t'`, d.quoting)
 	}
 
+	d.keepSpaces = d.hasEscapes() // A database has written the file, and could not quote such values.
 	d.unknownEscapes = opts.Quoting == "" && d.quoting == quoteCSV && d.delimiter != whitespace
 	return d, nil
 }

@@ -1,8 +1,8 @@
 // Package datafile reads records from delimited text, JSON Lines and Parquet files.
 //
-// [Open] detects the compression, encoding and format from the content, never from the file name.
-// It recognizes common formats that it cannot read, and returns an error that names them. Every
-// value is returned as text, so that callers need only one parser for all formats.
+// [Open] detects the compression and the format from the content, never from the file name. It
+// does not guess the encoding, which is UTF-8 unless a byte order mark or the options say otherwise.
+// Every value is returned as text, so that callers need only one parser for all formats.
 package datafile
 
 import (
@@ -12,6 +12,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // Format is the name of a supported file format.
@@ -36,6 +37,8 @@ type Options struct {
 	Comment string
 	// Encoding is a label from the WHATWG Encoding Standard, such as "windows-1252".
 	Encoding string
+	// SkipLines is the number of lines before the header or the first row.
+	SkipLines uint16
 	// Nulls lists the unquoted values that mean NULL in delimited text.
 	Nulls []string
 	// Gzip rejects input that is not compressed with gzip.
@@ -101,9 +104,12 @@ type Selection struct {
 
 	// Width is the number of fields that each record must have.
 	Width int
+	// Blank lists the positions of columns that must have no value.
+	Blank []int
 	// Header skips the first record, and rejects later records that repeat it.
 	Header bool
-	// Verbatim disables NULL markers and the checks for invalid UTF-8 and a wrong quoting style.
+	// Verbatim keeps the spaces around values. It also disables NULL markers and the checks for invalid UTF-8
+	// and a wrong quoting style.
 	Verbatim bool
 }
 
@@ -115,9 +121,13 @@ type File struct {
 	Names []string
 	// Empty is true if the file is text that has only blank lines.
 	Empty bool
+	// FirstLine is the number of the line that has the Names of delimited text.
+	FirstLine uint64
 
 	in      *input
 	dialect dialect
+	// width is the number of fields in most of the first rows of delimited text.
+	width   int
 	parquet columnarFile
 	started bool // Read has been called
 }
@@ -135,8 +145,9 @@ func Open(name string, stdin io.Reader, opts Options) (*File, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 
-	if f.Format != Delimited && (opts.Delimiter != "" || opts.Quoting != "" || opts.Comment != "") {
-		err := errors.New("--delimiter, --quoting and --comment do not apply to JSON Lines or Parquet; omit them")
+	if f.Format != Delimited && (opts.Delimiter != "" || opts.Quoting != "" || opts.Comment != "" || opts.SkipLines > 0) {
+		err := errors.New(
+			"--delimiter, --quoting, --comment and --skip-lines do not apply to JSON Lines or Parquet; omit them")
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -162,8 +173,8 @@ func (f *File) detect(opts Options) (err error) {
 		return nil
 	}
 
-	head := bytes.TrimPrefix(f.in.head, []byte(byteOrderMark))
-	if err := checkTextFormat(f.in.name, head); err != nil {
+	head := f.in.head
+	if err := checkTextFormat(f.in.name, head, opts); err != nil {
 		return err
 	}
 
@@ -178,19 +189,54 @@ func (f *File) detect(opts Options) (err error) {
 		return err
 	}
 
+	return f.readNames()
+}
+
+// readNames sets the fields that describe the first records of delimited text.
+func (f *File) readNames() error {
 	d := f.dialect
 	d.nulls = nil
-	var first Record
-	err = newRecordReader(f.in.sample(d.terminator), d, Bookmark{}).next(&first)
-	if errors.Is(err, io.EOF) && f.in.complete && !f.Empty {
-		return fmt.Errorf("no rows were read from %s, because each line is a comment or has no values; "+
+	records := newRecordReader(f.in.sample(d.terminator), d, Bookmark{})
+
+	var record Record
+	if err := records.next(&record); errors.Is(err, io.EOF) && f.in.complete && !f.Empty {
+		return fmt.Errorf("no rows were read from %s, because each line is skipped, is a comment or has no values; "+
 			"if the comments are data, use --comment none", f.in.name)
 	}
 
-	for _, field := range first.Fields {
+	f.FirstLine = record.Number
+	for _, field := range record.Fields {
+		if f.in.opts.Encoding == "" && !utf8.Valid(field) {
+			return errNotUTF8(f.in.name, record.Number, field)
+		}
 		f.Names = append(f.Names, strings.TrimSpace(string(field)))
 	}
+
+	f.width = len(f.Names)
+	rows := make(map[int]int) // by width
+	for range dialectLines {
+		if records.next(&record) != nil {
+			continue
+		}
+		width := len(record.Fields)
+		if rows[width]++; rows[width] > rows[f.width] {
+			f.width = width
+		}
+	}
+
+	// A delimiter at the end of only the header adds no column.
+	for len(f.Names) > f.width && f.Names[len(f.Names)-1] == "" {
+		f.Names = f.Names[:len(f.Names)-1]
+	}
 	return nil
+}
+
+// Skipping describes delimited text as if Options.SkipLines were n. Only the fields of the result may be used.
+func (f *File) Skipping(n uint16) (*File, error) {
+	opts := f.in.opts
+	opts.SkipLines = n
+	other := &File{in: f.in}
+	return other, other.detect(opts)
 }
 
 // Sample returns a reader for the start of the file, and invalidates earlier readers. Unlike Read,
@@ -219,9 +265,9 @@ func (f *File) Read(s Selection, at Bookmark) (Reader, error) {
 
 func (f *File) textReader(data io.Reader, s Selection, at Bookmark) Reader {
 	if f.Format == JSONLines {
-		return newJSONReader(newLineReader(data, '\n', at), s, f.Names, f.in.encoding)
+		return newJSONReader(newLineReader(data, '\n', at), s, f)
 	}
-	return newDelimitedReader(data, f.dialect, s, at, f.in, f.Names)
+	return newDelimitedReader(data, s, at, f)
 }
 
 // Seekable reports whether the file can be read more than once.

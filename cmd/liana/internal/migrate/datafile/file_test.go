@@ -177,13 +177,22 @@ func TestDelimitedConventions(t *testing.T) {
 		"Latin-1": {
 			text: "caf\xe9,1\n\xe9,2\n", opts: Options{Encoding: "latin1"}, want: []string{"café+1", "é+2"},
 		},
-		"undeclared Latin-1": {text: "caf\xe9,1\n", want: []string{"rejected: --encoding"}},
+		"damaged UTF-8": {
+			text: "caf\xe9,1\n", opts: Options{Encoding: "utf-8"}, want: []string{"rejected: --encoding"},
+		},
 		"invalid in an encoding": {
 			text: "a,1\nb,\x81\n", opts: Options{Encoding: "shift_jis"},
 			want: []string{"a+1", "rejected: not valid shift_jis"},
 		},
-		"bzip2": {text: string(bzip2Data), want: twoRows},
-		"zstd":  {text: string(encoder.EncodeAll([]byte("1,2\n3,4\n"), nil)), want: twoRows},
+		"spaces":                        {text: " 1 ,\t2\u3000\n \n , \n\"\",\"\"\n \"3\" , 4\n", want: twoRows},
+		"quoted spaces":                 {text: "\" a \", NULL \n b, \n", want: []string{" a +<null>", "b+"}},
+		"spaces in a dump":              {text: "a \t b\n", opts: Options{Quoting: "backslash"}, want: []string{"a + b"}},
+		"rows end with a delimiter":     {text: "1,2\n3,4,\n3,4,\n1,2,x\n", want: []string{"1+2", "3+4", "3+4", "rejected: 3 fields"}},
+		"one row ends with a delimiter": {text: "1,2\n3,4\n3,4\n1,234,\n", want: []string{"1+2", "3+4", "3+4", "rejected: 3 fields"}},
+		"header ends with a delimiter":  {text: "1,2,\n3,4\n", want: []string{"rejected: 3 fields", "3+4"}},
+		"title":                         {text: "a \"title; of, sorts\n\n1|2\n3|4\n", opts: Options{SkipLines: 1}, want: twoRows},
+		"bzip2":                         {text: string(bzip2Data), want: twoRows},
+		"zstd":                          {text: string(encoder.EncodeAll([]byte("1,2\n3,4\n"), nil)), want: twoRows},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, err := openTemp(t, c.text, c.opts)
@@ -197,19 +206,16 @@ func TestDelimitedConventions(t *testing.T) {
 
 func TestUnsupportedFilesAreNamed(t *testing.T) {
 	for text, want := range map[string]string{
-		"\xfd7zXZ\x00\x00": "compressed with xz",
-		"PK\x03\x04\x14":   "ZIP archive",
-		gzipText("a" + strings.Repeat("\x00", 256) + "ustar\x0000"): "tar archive",
-		"\xff\xfe\x00\x001\x00\x00\x00":                             "UTF-32",
+		"\xfd7zXZ\x00\x00": "is not text",
+		"PK\x03\x04\x14":   "spreadsheet",
+		gzipText("a" + strings.Repeat("\x00", 256) + "ustar\x0000"): "extract the data",
+		"\xff\xfe\x00\x001\x00\x00\x00":                             "is not text",
 		"1\x00,\x002\x00":                                           "--encoding utf-16le",
-		"ORC\x11\x00\x00":                                           "binary data",
+		"\xd3\xc3\xbb\xa7,1\n":                                      `gb18030 (Chinese, including GBK): "用户"`,
 		"-- MySQL dump\n\n/*!40101 SET x */;\nDROP TABLE likes;\n":  "SQL dump",
 		"--\n-- PostgreSQL\n--\n\nSET statement_timeout = 0;\n":     "SQL dump",
-		"[\n {\"src\": 1}\n]\n":                                     "JSON document",
-		"%%MatrixMarket matrix coordinate pattern general\n3 3 1\n": "Matrix Market",
-		"*Vertices 3\n":                                             "Pajek",
-		" a | b \n---+---\n 1 | 2\n":                                "formatted for a terminal",
-		" a   | b\n abc | d\n":                                      "formatted for a terminal",
+		"[\n {\"src\": 1}\n]\n":                                     "one object per line",
+		"%%MatrixMarket matrix coordinate pattern general\n3 3 1\n": "--skip-lines 2",
 		"PAR1\x15\x00\x00\x00\x00\x00\x00\x00\x00":                  "truncated or corrupt Parquet",
 		gzipText("PAR1\x15"):                                        "cannot be read as a stream",
 		"auth0|1,2\nauth0|3,4\n":                                    "choose one with --delimiter",
@@ -239,16 +245,17 @@ func TestJSONLines(t *testing.T) {
 {"b.c": "`+"\xff"+`"}
 {"b.c": "\ud83d"}
 {"b.c": "\uFFFD"}
-{"b": {"c": true}}`, Options{})
+{"b.c": "1", "b.c": "2"}
+{"b": {"c": true, "d": "\ud83d"}}`, Options{Encoding: "utf-8"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := []string{"a", "a.id", "a.id.$oid", "b", "b.c"}; !slices.Equal(f.Names, want) {
+	if want := []string{"a", "a.id", "a.id.$oid", "b", "b.c", "b.d"}; !slices.Equal(f.Names, want) {
 		t.Errorf("got names %q, want %q", f.Names, want)
 	}
 	checkRecords(t, f, []string{"18446744073709551614+x\ty", "<null>+", "rejected: a.id.KEY", "rejected: invalid JSON",
 		"rejected: not a JSON object", "rejected: not valid UTF-8", "rejected: surrogate", "<null>+\ufffd",
-		"<null>+true"}, "a.id", "b.c")
+		"rejected: occurs twice", "<null>+true"}, "a.id", "b.c")
 }
 
 func TestParquetTypes(t *testing.T) {

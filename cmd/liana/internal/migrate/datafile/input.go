@@ -12,7 +12,8 @@ import (
 	"os"
 
 	"github.com/klauspost/compress/zstd"
-	"golang.org/x/text/encoding/htmlindex"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // HeadBytes is the length of the prefix from which the format is detected. The same length of the
@@ -30,7 +31,7 @@ type input struct {
 
 	// The remaining fields are set by start.
 	raw *stream // counts bytes before decompression
-	// compression and encoding are empty for uncompressed data and for UTF-8.
+	// compression is empty for uncompressed data. encoding is empty unless the options name another than UTF-8.
 	compression, encoding string
 	zstd                  *zstd.Decoder
 	isParquet             bool
@@ -117,7 +118,7 @@ func peek(r io.Reader) (*bufio.Reader, []byte, error) {
 // start sets up decompression and decoding for r, which must be at the start of the file.
 func (in *input) start(r io.Reader) error {
 	in.raw = &stream{r: r, name: in.name}
-	data, head, readErr := peek(in.raw)
+	data, head, _ := peek(in.raw)
 
 	decompressed, err := in.decompress(data, head)
 	if err != nil {
@@ -127,7 +128,7 @@ func (in *input) start(r io.Reader) error {
 		return fmt.Errorf("--gzip is set, but %s is not gzip data", in.name)
 	}
 	if decompressed != nil {
-		data, head, readErr = peek(&stream{r: decompressed, name: in.name, compression: in.compression})
+		data, head, _ = peek(&stream{r: decompressed, name: in.name, compression: in.compression})
 	}
 
 	in.isParquet = hasParquetMagic(head)
@@ -135,16 +136,16 @@ func (in *input) start(r io.Reader) error {
 		return nil
 	}
 
-	if in.encoding, err = detectEncoding(in.name, head, in.opts.Encoding); err != nil {
+	if err := checkNotSpreadsheet(in.name, head); err != nil {
 		return err
 	}
-	if in.encoding != "" {
-		encoding, err := htmlindex.Get(in.encoding)
-		if err != nil {
-			return err
-		}
-		data, head, readErr = peek(encoding.NewDecoder().Reader(data))
+
+	e, name, err := lookupEncoding(in.opts.Encoding)
+	if err != nil {
+		return err
 	}
+	in.encoding = name
+	data, head, readErr := peek(cli.DecodeText(data, e))
 
 	in.data = data
 	in.head = bytes.Clone(head)
@@ -186,13 +187,6 @@ func (in *input) sample(terminator byte) io.Reader {
 func (in *input) seek(offset int64) error {
 	if !in.seekable {
 		return fmt.Errorf("%s can be read only once", in.name)
-	}
-
-	if in.compression == "" && in.encoding == "" {
-		in.raw = &stream{r: in.file, name: in.name, n: offset}
-		in.data = in.raw
-		_, err := in.file.Seek(offset, io.SeekStart)
-		return err
 	}
 
 	// An offset in decoded text has no known position in the file, so reading starts over.

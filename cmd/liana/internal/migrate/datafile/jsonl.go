@@ -2,7 +2,10 @@ package datafile
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
+	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -12,14 +15,31 @@ import (
 // maxNameDepth limits how many levels of nested keys File.Names lists.
 const maxNameDepth = 4
 
-type jsonObject = map[string]json.RawMessage
+type jsonObject = map[string]jsontext.Value
+
+// parseObject accepts half of a surrogate pair, which matters only in a value that is used.
+func parseObject(text []byte, object *jsonObject) error {
+	return json.Unmarshal(text, object, jsontext.AllowInvalidUTF8(true))
+}
+
+// DescribeJSONError returns the reason that package json has rejected a text, without the names of Go types.
+func DescribeJSONError(err error) string {
+	syntax, ok := errors.AsType[*jsontext.SyntacticError](err)
+	switch {
+	case !ok:
+		return "a value has another type"
+	case errors.Is(err, jsontext.ErrDuplicateName):
+		return fmt.Sprintf("the key %.80q occurs twice", syntax.JSONPointer.LastToken())
+	}
+	return syntax.Err.Error()
+}
 
 // walkKeys calls visit with the dotted name of each key in object, including nested keys.
 func walkKeys(object jsonObject, prefix string, depth int, visit func(name string)) {
 	for key, value := range object {
 		visit(prefix + key)
 		var nested jsonObject
-		if depth+1 < maxNameDepth && hasPrefix(value, "{") && json.Unmarshal(value, &nested) == nil {
+		if depth+1 < maxNameDepth && hasPrefix(value, "{") && parseObject(value, &nested) == nil {
 			walkKeys(nested, prefix+key+".", depth+1, visit)
 		}
 	}
@@ -34,7 +54,7 @@ func jsonNames(sample io.Reader) []string {
 			return slices.Sorted(maps.Keys(names))
 		}
 		var object jsonObject
-		if json.Unmarshal(next.text, &object) == nil {
+		if parseObject(next.text, &object) == nil {
 			walkKeys(object, "", 0, func(name string) { names[name] = true })
 		}
 	}
@@ -46,18 +66,18 @@ type jsonReader struct {
 	lines     *lineReader
 	selection Selection
 	names     []string // File.Names, which is sorted
-	encoding  string
+	text      textCheck
 	// object holds the current line. Nested values are added under their dotted names on demand.
 	object jsonObject
 	fields [][]byte
 }
 
-func newJSONReader(lines *lineReader, s Selection, names []string, encoding string) *jsonReader {
+func newJSONReader(lines *lineReader, s Selection, f *File) *jsonReader {
 	return &jsonReader{
 		lines:     lines,
 		selection: s,
-		names:     names,
-		encoding:  encoding,
+		names:     f.Names,
+		text:      textCheck{in: f.in},
 		object:    jsonObject{},
 		fields:    make([][]byte, len(s.Columns)),
 	}
@@ -76,10 +96,12 @@ func (r *jsonReader) Next(out *Record) error {
 			return Rejectf("the line is longer than %d bytes", MaxRecordBytes)
 		case len(out.Text) == 0:
 			continue
-		case !isDecoded(out.Text, r.encoding):
-			return Rejectf("the line is %s", encodingProblem(r.encoding))
 		case out.Text[0] != '{':
 			return Rejectf("the line is not a JSON object")
+		}
+
+		if err := r.text.check(out.Number, out.Text, true); err != nil {
+			return err
 		}
 		return r.parse(out)
 	}
@@ -87,8 +109,8 @@ func (r *jsonReader) Next(out *Record) error {
 
 func (r *jsonReader) parse(out *Record) error {
 	clear(r.object)
-	if err := json.Unmarshal(out.Text, &r.object); err != nil {
-		return Rejectf("invalid JSON: %v", err)
+	if err := parseObject(out.Text, &r.object); err != nil {
+		return Rejectf("invalid JSON: %s", DescribeJSONError(err))
 	}
 	if err := r.checkNewKeys(); err != nil {
 		return err
@@ -101,20 +123,14 @@ func (r *jsonReader) parse(out *Record) error {
 			value = nil
 		case value[0] == '"' && bytes.IndexByte(value, '\\') < 0:
 			value = value[1 : len(value)-1]
-		case column.Unchecked:
-			var text string
-			if json.Unmarshal(value, &text) == nil {
-				value = []byte(text)
-			}
 		case value[0] == '"':
-			var text string
-			if err := json.Unmarshal(value, &text); err != nil {
-				return Rejectf("%s: %v", column.Name, err)
+			text, err := jsontext.AppendUnquote([]byte{}, value)
+			if err != nil && !column.Unchecked {
+				return Rejectf("%s: %s; correct the value, or export the original data again",
+					column.Name, DescribeJSONError(err))
 			}
-			if err := CheckJSONText(value); err != nil {
-				return Rejectf("%s: %v", column.Name, err)
-			}
-			value = []byte(text)
+			value = text
+		case column.Unchecked:
 		case (value[0] == '{' || value[0] == '[') && !column.Nested:
 			return Rejectf(
 				"%[1]s: want a string or a number, got an object or array; select a nested value as %[1]s.KEY",
@@ -157,7 +173,7 @@ func (r *jsonReader) lookup(name string) []byte {
 		return nil
 	}
 	var parent jsonObject
-	if text := r.lookup(name[:dot]); !hasPrefix(text, "{") || json.Unmarshal(text, &parent) != nil {
+	if text := r.lookup(name[:dot]); !hasPrefix(text, "{") || parseObject(text, &parent) != nil {
 		return nil
 	}
 	for key, value := range parent {

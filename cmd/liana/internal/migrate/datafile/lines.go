@@ -11,8 +11,6 @@ import (
 // MaxRecordBytes is the maximum size of a record in an input file. It bounds memory use.
 const MaxRecordBytes = 1 << 20
 
-const byteOrderMark = "\ufeff"
-
 // line is one line of the file. Its text excludes the terminator.
 type line struct {
 	text []byte
@@ -56,11 +54,7 @@ func (l *lineReader) next() (line, error) {
 	for end > 0 && (text[end-1] == l.terminator || text[end-1] == '\r') {
 		end--
 	}
-	out := line{text: text[:end], ending: text[end:], number: l.bookmark.Line, after: l.bookmark, tooLong: tooLong}
-	if out.number == 1 {
-		out.text = bytes.TrimPrefix(out.text, []byte(byteOrderMark))
-	}
-	return out, nil
+	return line{text: text[:end], ending: text[end:], number: l.bookmark.Line, after: l.bookmark, tooLong: tooLong}, nil
 }
 
 // read consumes input through the next terminator. It discards data beyond MaxRecordBytes.

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/parquet-go/parquet-go"
 	"github.com/parquet-go/parquet-go/format"
@@ -190,8 +191,7 @@ func formatterFor(t parquet.Type) valueFormatter {
 		return decimalFormatter(int(logical.Scale))
 	case *format.UUIDType:
 		return func(b []byte, v parquet.Value) []byte {
-			id := v.ByteArray()
-			return fmt.Appendf(b, "%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+			return append(b, uuid.UUID(v.ByteArray()).String()...)
 		}
 	}
 	return nil

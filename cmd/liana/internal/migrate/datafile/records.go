@@ -7,9 +7,11 @@ import (
 	"slices"
 )
 
-// recordReader splits lines into records. It skips blank lines and comments. Unlike encoding/csv,
-// it limits the record size, continues with the next line after a stray quote, and distinguishes
-// NULL from "NULL".
+const byteOrderMark = "\ufeff"
+
+// recordReader splits lines into records. It skips blank lines, comments and the spaces around
+// unquoted values. Unlike encoding/csv, it limits the record size, continues with the next line
+// after a stray quote, and distinguishes NULL from "NULL".
 type recordReader struct {
 	dialect
 	lines     *lineReader
@@ -73,12 +75,18 @@ func (r *recordReader) isIgnored(text []byte) bool {
 	switch {
 	case len(text) == 0:
 		return true
-	case r.separator != nil && text[0] == r.separator[0]:
-		return len(text) == bytes.Count(text, r.separator)*len(r.separator)
 	case r.comment != "" && text[0] == r.comment[0]:
-		return bytes.HasPrefix(text, []byte(r.comment)) || string(text)+" " == r.comment
+		return hasPrefix(text, r.comment) || string(text)+" " == r.comment
 	}
-	return false
+
+	for more := true; more; {
+		var field []byte
+		field, text, more = r.cut(text)
+		if field = bytes.TrimSpace(field); len(field) > 0 && string(field) != `""` {
+			return false
+		}
+	}
+	return true
 }
 
 // cut slices text around the first delimiter.
@@ -107,15 +115,28 @@ func (r *recordReader) isNull(field []byte) bool {
 	return false
 }
 
+// unquotedValue returns the value of a field that has no quotes. It is nil for NULL.
+func (r *recordReader) unquotedValue(field []byte) []byte {
+	if !r.keepSpaces {
+		if trimmed := bytes.TrimSpace(field); trimmed != nil {
+			field = trimmed
+		} else {
+			field = []byte{}
+		}
+	}
+
+	if r.isNull(field) {
+		return nil
+	}
+	return field
+}
+
 // split splits text at the delimiters, ignoring quotes.
 func (r *recordReader) split(text []byte) [][]byte {
 	r.fields = r.fields[:0]
 	for {
 		field, rest, found := r.cut(text)
-		if r.isNull(field) {
-			field = nil
-		}
-		r.fields = append(r.fields, field)
+		r.fields = append(r.fields, r.unquotedValue(field))
 		if !found {
 			return r.fields
 		}
@@ -170,17 +191,18 @@ func (r *recordReader) readQuoted(first line, out *Record) error {
 // quoted field, and the result indicates that it ends inside one.
 func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 	for {
-		if !open && (len(text) == 0 || text[0] != '"') {
+		if start := bytes.TrimLeft(text, " "); !open && hasPrefix(start, `"`) && !hasPrefix(r.separator, " ") {
+			text = start
+		}
+
+		if !open && !hasPrefix(text, `"`) {
 			field, rest, found := r.cut(text)
 			if bytes.IndexByte(field, '"') >= 0 {
 				return false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)",
 					len(r.fields)+1)
 			}
 
-			if r.isNull(field) {
-				field = nil
-			}
-			r.fields = append(r.fields, field)
+			r.fields = append(r.fields, r.unquotedValue(field))
 			if !found {
 				return false, nil
 			}
@@ -198,7 +220,7 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		}
 
 		extra, rest, found := r.cut(rest)
-		if len(extra) > 0 {
+		if !isBlank(extra) {
 			return false, Rejectf("field %d: text after the closing quote; want a delimiter or the end of the line",
 				len(r.fields))
 		}
@@ -230,6 +252,8 @@ func (r *recordReader) unquote(text []byte) (rest []byte, closed bool) {
 		return text, true
 	}
 }
+
+func isBlank(text []byte) bool { return len(bytes.TrimSpace(text)) == 0 }
 
 func endsWithEscape(text []byte) bool {
 	return (len(text)-len(bytes.TrimRight(text, `\`)))%2 == 1

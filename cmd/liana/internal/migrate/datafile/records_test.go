@@ -12,9 +12,9 @@ import (
 )
 
 // readAll reads file from the given position, and returns a description and the end position of
-// each record.
+// each record. Spaces are kept, because package csv does not quote those at the end of a value.
 func readAll(file string, at Bookmark, delimiter string) (texts []string, ends []Bookmark) {
-	d := dialect{terminator: '\n', delimiter: delimiter, quoting: quoteCSV}
+	d := dialect{terminator: '\n', delimiter: delimiter, quoting: quoteCSV, keepSpaces: true}
 	switch delimiter {
 	case "::":
 		d.quoting = quoteNone

@@ -230,7 +230,16 @@ func PrepareImport(
 	if err != nil {
 		return out, err
 	}
-	if err := ambiguityError(ctx, source, missingTimeAmbiguities(out, info)...); err != nil {
+
+	ambiguities := missingTimeAmbiguities(out, info)
+	if info.storedAmbiguities != nil {
+		stored, err := info.storedAmbiguities(ctx, target)
+		if err != nil {
+			return out, err
+		}
+		ambiguities = append(ambiguities, stored...)
+	}
+	if err := ambiguityError(ctx, source, ambiguities...); err != nil {
 		return out, err
 	}
 	return out, checkMetrics(out.Schema, info.metrics, true)

@@ -62,7 +62,7 @@ func (c *Credentials) Password() (string, error) {
 	if c.PasswordFile == "" {
 		return os.Getenv(PasswordEnv), nil
 	}
-	secret, err := os.ReadFile(c.PasswordFile)
+	secret, err := cli.ReadText(c.PasswordFile)
 	if err != nil {
 		return "", fmt.Errorf("reading the password: %w", err)
 	}

@@ -1,6 +1,7 @@
 package datasource
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,6 +26,8 @@ type FileOptions struct {
 	Header *bool
 	// TimeZone applies to dates that have none. The default is UTC.
 	TimeZone string
+	// TimeFormat is the format of all dates, as in strftime. By default, they must start with the year.
+	TimeFormat string
 	// Where lists conditions of the form COLUMN=VALUE or COLUMN!=VALUE. A row must satisfy all of them,
 	// except that several values for the same column are alternatives.
 	Where []string
@@ -38,11 +41,14 @@ type dataFile struct {
 	name    string
 	columns *fileColumns
 	zone    *time.Location
+	format  dateFormat
 	where   []string
 	read    ReadOptions
 	ids     idFormat
 	choice  rowChoice
 	logf    func(string, ...any)
+	// allowDamaged is true if the file is an export, or if the user vouches for its values.
+	allowDamaged bool
 }
 
 func openDataFile(
@@ -50,6 +56,10 @@ func openDataFile(
 ) (*dataFile, error) {
 	zone, err := parseTimeZone(opts.TimeZone, asFlags)
 	if err != nil {
+		return nil, err
+	}
+	format := dateFormat(opts.TimeFormat)
+	if err := format.validate(asFlags); err != nil {
 		return nil, err
 	}
 	ids, err := parseIDFormat(opts.IDWrappers, asFlags)
@@ -68,15 +78,20 @@ func openDataFile(
 	}
 
 	f := &dataFile{
-		File:  file,
-		name:  name,
-		zone:  zone,
-		where: opts.Where,
-		read:  opts.ReadOptions,
-		ids:   ids,
-		logf:  logf,
+		File:   file,
+		name:   name,
+		zone:   zone,
+		format: format,
+		where:  opts.Where,
+		read:   opts.ReadOptions,
+		ids:    ids,
+		logf:   logf,
 	}
-	if f.columns, err = resolveColumns(file, kind, opts.Columns, opts.Header); err == nil {
+	f.columns, err = resolveColumns(file, kind, opts.Columns, opts.Header)
+	if err != nil || !f.columns.selection.Header && opts.Header == nil {
+		err = cmp.Or(kind.checkTitle(file, opts), err)
+	}
+	if err == nil {
 		err = f.columns.addConditions(file, opts.Where)
 	} else {
 		err = f.withFirstRows(err)
@@ -88,6 +103,7 @@ func openDataFile(
 		return nil, errors.Join(err, file.Close())
 	}
 
+	f.allowDamaged = opts.AllowDamaged || f.columns.isExport
 	if f.columns.isExport { // Its IDs are exact.
 		f.ids.keepOthers = true
 	} else if f.Format == datafile.JSONLines {
@@ -182,7 +198,7 @@ func (f *dataFile) records(after json.RawMessage) (fileRecords, error) {
 		return fileRecords{}, err
 	}
 	reader, err := f.Read(f.columns.selection, at)
-	return fileRecords{file: f, reader: reader}, err
+	return fileRecords{file: f, reader: reader, record: datafile.Record{After: at}}, err
 }
 
 // sampleRecords returns a reader for the whole file, or for the start of standard input. If
@@ -192,7 +208,13 @@ func (f *dataFile) sampleRecords(unfiltered bool) fileRecords {
 	return fileRecords{file: f, reader: sampleReader{reader, err, unfiltered}, unfiltered: unfiltered, sampling: true}
 }
 
-// sampleReader ends at a read error, which the import reports after it has written the earlier rows.
+// selectedRecords is like sampleRecords for the rows that the import reads, but it does not hide a read error.
+func (f *dataFile) selectedRecords() fileRecords {
+	reader, err := f.Sample(f.columns.selection)
+	return fileRecords{file: f, reader: sampleReader{reader, err, true}, sampling: true}
+}
+
+// sampleReader ends at a read error, which the check of the whole file reports later.
 type sampleReader struct {
 	datafile.Reader
 	err error

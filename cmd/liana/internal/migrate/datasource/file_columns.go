@@ -296,6 +296,7 @@ func selectColumns(file *datafile.File, kind recordKind, entries []string, heade
 			!slices.ContainsFunc(file.Names, func(value string) bool { return !columnName.MatchString(value) })
 	}
 
+	hasThirdColumn := len(file.Names) > 2 && strings.Join(file.Names[2:], "") != ""
 	switch hasNames := c.selection.Header || file.Format != datafile.Delimited; {
 	case named && !hasNames:
 		return nil, cli.Usagef("--columns: ROLE=NAME requires a header, but --header is false")
@@ -305,7 +306,7 @@ func selectColumns(file *datafile.File, kind recordKind, entries []string, heade
 		return c, c.infer(file, kind)
 	case named:
 		return c, c.byName(file, kind, entries)
-	case spec == "" && (len(file.Names) > 2 || kind.withoutHeader == ""):
+	case spec == "" && (hasThirdColumn || kind.withoutHeader == ""):
 		return nil, kind.undecided("the columns have no names that tell their roles")
 	}
 
@@ -347,11 +348,6 @@ func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []s
 				"omit --columns, or select the columns by name, as in %s", i+1, role, name, kind.example)
 		}
 	}
-
-	if c.selection.Header && slices.ContainsFunc(file.Names, isNumber) {
-		c.notices = append(c.notices, fmt.Sprintf("warning: the header %q looks like data, but --header skips it",
-			file.Names))
-	}
 	return nil
 }
 
@@ -384,7 +380,7 @@ func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []str
 		case file.Empty, file.Format == datafile.JSONLines && c.isExport &&
 			(slices.Contains(file.Names, strings.Split(name, ".")[0]) || slices.Contains(kind.exportExtras, name)):
 		case file.Format == datafile.JSONLines && !slices.Contains(kind.required, role):
-			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
+			// Writers omit empty keys. A misspelled one is noticed, because the right one then has no role.
 		default:
 			return cli.Usagef("--columns: the file has no column %q; its columns are %s", name, quoteAll(file.Names))
 		}

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -31,6 +32,8 @@ type CounterFileOptions struct {
 	FileOptions
 	// VertexType and Metric apply to all rows of a file that has no such columns.
 	VertexType, Metric string
+	// Totals says whether a file of days writes the totals: "keep" or "sum". By default it does, unless a total exists.
+	Totals string
 	// Duplicates is set by the import. It makes a checkpoint depend on --duplicates.
 	Duplicates string `json:",omitempty"`
 }
@@ -40,6 +43,12 @@ type counterFile struct {
 	*dataFile
 	opts   CounterFileOptions
 	schema *graph.Schema
+	// hasMoments is the result of hasTimesOfDay.
+	hasMoments bool
+	// hasSums is true once the rows are being added up.
+	hasSums bool
+	// totals adds up the days of each vertex in the first of them. It is nil until sumDays has run.
+	totals *rowChoice
 }
 
 // OpenCounterFile is like OpenEdgeFile, but for counters. Importing the source sets each counter to
@@ -58,8 +67,14 @@ func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf
 	if err := opts.validate(kind, file.columns.roles); err != nil {
 		return nil, errors.Join(file.withFirstRows(err), file.Close())
 	}
+
+	f := &counterFile{dataFile: file, opts: opts}
+	if err := f.validateTotals(); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	f.hasMoments = f.hasTimesOfDay()
 	file.logNotices()
-	return &counterFile{dataFile: file, opts: opts}, nil
+	return f, nil
 }
 
 // expandMetricRole replaces the role metric:NAME, which tables have too, by the role value and a Metric.
@@ -132,12 +147,16 @@ func (f *counterFile) Info() Info {
 	info.parts = []sourcePart{f.part(f.newRows)}
 	info.duplicates = []string{"first", "last", "sum"}
 	info.resolveDuplicates = f.resolveDuplicates
+	info.checkedRows = func() RowReader { return f.checkedRows(f.newRows) }
+	info.storedAmbiguities = f.checkStoredTotals
 	info.StaticCounters = true
 	info.countersExpire = slices.ContainsFunc(f.columns.roles, func(role string) bool {
 		return role == "expire_at" || role == "day" || role == "period_start"
 	})
 	if !f.Seekable() { // Only the first of several rows of a counter would be added.
 		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
+	} else if f.hasDays() && f.opts.Totals == "" { // Another import may add the totals.
+		info.addConflict = "say whether the days are also added to the totals; " + totalsChoices
 	}
 
 	info.HasCounters = true
@@ -157,7 +176,11 @@ func (f *counterFile) Rows(_ context.Context, after json.RawMessage, _ int) (Row
 }
 
 func (f *counterFile) newRows(records fileRecords) RowReader {
-	return &counterRows{fileRecords: records, source: f, times: timeParser{unit: timeUnits["time_us"], zone: f.zone}}
+	return &counterRows{fileRecords: records, source: f, times: f.newTimeParser()}
+}
+
+func (f *counterFile) newTimeParser() timeParser {
+	return timeParser{unit: timeUnits["time"], zone: f.zone, format: f.format}
 }
 
 type counterRows struct {
@@ -165,31 +188,76 @@ type counterRows struct {
 	source  *counterFile
 	times   timeParser
 	derived uint64 // number of derived counters that were skipped
+	// total is the row to return next, or nil.
+	total *Row
 }
 
 // errDerived marks a counter that Liana computes from edges. Exports include such counters.
 var errDerived = errors.New("derived counter")
 
 func (r *counterRows) Next(context.Context) (out Row, err error) {
-	for {
-		if err = r.read(&out); err == nil {
-			out.Counter, err = r.parse()
-		}
-		if err == nil {
-			err = r.parsePeriod(&out)
-		}
-		if err == nil {
-			settleMetricExpiry(&out)
-		}
-		if errors.Is(err, errDerived) {
-			r.derived++
-			continue
-		}
-		if errors.Is(err, io.EOF) && r.derived > 0 && !r.sampling {
-			r.source.logf("skipped %s; Liana computes them from the edges", cli.Plural(r.derived, "derived counter"))
-		}
+	if r.total != nil {
+		out, r.total = *r.total, nil
+		return out, nil
+	}
+
+	before := r.record.After
+	for err = r.readCounter(&out); errors.Is(err, errDerived); err = r.readCounter(&out) {
+		r.derived++
+	}
+	if errors.Is(err, io.EOF) && r.derived > 0 && !r.sampling {
+		r.source.logf("skipped %s; Liana computes them from the edges", cli.Plural(r.derived, "derived counter"))
+	}
+	if err != nil {
 		return out, err
 	}
+
+	if r.total = r.source.totalAfter(out); r.total != nil {
+		out.After = before // An import that resumes between the two rows must read both again.
+	}
+	return out, nil
+}
+
+// readCounter reads the next record.
+func (r *counterRows) readCounter(out *Row) error {
+	if err := r.read(out); err != nil {
+		return r.protectSums(out, err)
+	}
+
+	ref, err := r.parseCheckedRef()
+	if err != nil { // The row belongs to no counter, and so to no sum.
+		return err
+	}
+
+	if out.Counter, err = r.parse(ref); err == nil {
+		err = r.parsePeriod(out)
+	}
+	if err != nil {
+		return r.protectSums(out, err)
+	}
+
+	settleMetricExpiry(out)
+	return nil
+}
+
+// protectSums makes the error of an invalid row fatal if the row may be part of a sum. Without the row, that sum would
+// be too small, and a second import with the same --add could not correct it.
+func (r *counterRows) protectSums(row *Row, err error) error {
+	if !r.source.hasSums || row.excluded || !IsRowError(err) {
+		return err
+	}
+
+	for i, field := range row.Fields[:min(len(row.Fields), r.source.columns.fromFile())] {
+		if totalsName.Match(field) && !r.source.allowDamaged {
+			return r.source.errRowOfTotals(row.Number, i, field)
+		}
+	}
+
+	remedy := "correct the row, or remove it"
+	if r.source.opts.Duplicates != "sum" {
+		remedy = "correct the row, or omit it with --totals keep --policy skip"
+	}
+	return fmt.Errorf("%s %d: %v; a sum must have all of its rows, so %s", r.source.rowNoun(), row.Number, err, remedy)
 }
 
 // field returns the current record's value for a role. It is empty if there is no such column.
@@ -200,18 +268,17 @@ func (r *counterRows) field(role string) string {
 	return ""
 }
 
-// parse checks everything for which the server would reject a whole batch.
-func (r *counterRows) parse() (*load.CounterRow, error) {
+// parseCheckedRef is like parseRef, but also rejects a damaged ID or key.
+func (r *counterRows) parseCheckedRef() (*lianav1.CounterRef, error) {
 	ref, err := r.parseRef()
-	if err != nil {
-		return nil, err
+	if err != nil || r.source.allowDamaged {
+		return ref, err
 	}
-	if !r.source.opts.AllowDamaged && !r.source.columns.isExport {
-		if err := r.source.ids.rejectDamagedCounter(ref); err != nil {
-			return nil, err
-		}
-	}
+	return ref, r.source.ids.rejectDamagedCounter(ref)
+}
 
+// parse checks everything for which the server would reject a whole batch.
+func (r *counterRows) parse(ref *lianav1.CounterRef) (_ *load.CounterRow, err error) {
 	out := &load.CounterRow{Ref: ref, Key: string(TruncateRow(r.record.Text))}
 	if out.Value, err = parseCounterValue(r.field("value")); err != nil {
 		return nil, rejectf("value: %v", err)
@@ -227,6 +294,9 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 		if out.ExpireAt, err = r.times.parse(expiry); err != nil {
 			return nil, rejectf("expire_at: %v", err)
 		}
+		if r.lacksZone() {
+			return nil, errNeedsZone("expire_at", expiry, "the expiry")
+		}
 		if out.ExpireAt < graph.StartOf1971 || out.ExpireAt >= graph.StartOf10000 {
 			return nil, rejectf(
 				"expire_at: %s is not in the years 1971 to 9999; want a date or microseconds since 1970", expiry)
@@ -234,6 +304,9 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 	}
 	return out, nil
 }
+
+// lacksZone reports whether neither the last date nor the flags had a time zone.
+func (r *counterRows) lacksZone() bool { return r.times.usedZone && r.source.opts.TimeZone == "" }
 
 // settleMetricExpiry removes the expiry of a metric, which the export of an older store may have. It skips the row if
 // that time has passed.
@@ -255,7 +328,13 @@ func settleMetricExpiry(row *Row) {
 func (r *counterRows) parsePeriod(row *Row) error {
 	p := periodParser{schema: r.source.schema, times: &r.times, syntax: asFlags}
 	switch start, since := r.field("period_start"), r.field("periods_since"); {
-	case slices.Contains(r.source.columns.roles, "day"):
+	case r.source.hasMoments:
+		err := p.setMoment(row, r.field("day"))
+		if r.lacksZone() {
+			return errNeedsZone("day", []byte(r.field("day")), "its period")
+		}
+		return err
+	case r.source.hasDays():
 		return p.setDay(row, r.field("day"))
 	case start != "":
 		return p.setRange(row, start, r.field("period_end"))

@@ -89,9 +89,11 @@ func (f *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mappin
 	m := &Mapping{Type: edgeType, From: from, To: to, Columns: f.roles, zone: f.zone, defaultTime: f.defaultTime}
 	m.Label = f.opts.Mapping.Label
 	m.ids = f.ids
+	m.format = f.format
+	m.assumesUTC = f.opts.TimeZone == ""
 	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
 	m.allow1970 = f.opts.Allow1970 || f.columns.isExport
-	m.allowDamaged = f.opts.AllowDamaged || f.columns.isExport
+	m.allowDamaged = f.allowDamaged
 	return m, m.compile(now)
 }
 
@@ -120,10 +122,9 @@ func (f *edgeFile) hasLocalTimes() bool {
 		return false
 	}
 
-	value := first.Fields[f.timeIndex]
-	a, _ := (&timeParser{unit: timeUnits["time"], zone: time.UTC}).parse(value)
-	b, _ := (&timeParser{unit: timeUnits["time"], zone: time.FixedZone("", 3600)}).parse(value)
-	return a != b
+	times := timeParser{unit: timeUnits[f.columns.roles[f.timeIndex]], zone: f.zone, format: f.format}
+	_, _ = times.parse(first.Fields[f.timeIndex])
+	return times.usedZone
 }
 
 // ambiguities implements Info.ambiguities.
@@ -148,6 +149,7 @@ func (f *edgeFile) Info() Info {
 	info.ZoneOption = asFlags.mention("time-zone")
 	info.ambiguities = f.ambiguities
 	info.resolveDuplicates = f.resolveDuplicates
+	info.checkedRows = func() RowReader { return f.checkedRows(f.newRows) }
 	info.duplicates = []string{"first", "last", "newest"}
 	if !f.columns.isExport || f.opts.Columns != "" {
 		info.UnitAdvice = columnUnitAdvice

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 )
 
@@ -47,6 +48,30 @@ func checkWidth(file *datafile.File, opts FileOptions) error {
 	if keys > maxColumns {
 		return fmt.Errorf("the first lines have %d distinct keys, and the limit is %d; if the keys of an object "+
 			"vary, name it in --ignore-columns, or write a file with only the keys to import", keys, maxColumns)
+	}
+	return nil
+}
+
+// maxTitleLines is the number of lines within which checkTitle looks for a header.
+const maxTitleLines = 20
+
+// checkTitle returns an error if delimited text has a header further down. Call it if the first row is none.
+func (k recordKind) checkTitle(file *datafile.File, opts FileOptions) error {
+	if file.Format != datafile.Delimited || file.Empty {
+		return nil
+	}
+
+	for n := range uint16(maxTitleLines) {
+		rest, err := file.Skipping(uint16(file.FirstLine) + n)
+		if err != nil || rest.FirstLine <= file.FirstLine {
+			continue
+		}
+
+		if c, err := resolveColumns(rest, k, opts.Columns, nil); err == nil && c.selection.Header {
+			return cli.Usagef("line %d looks like the header, because it has the names %s; skip the lines above it "+
+				"with --skip-lines %d, or use --header=false if they are all data",
+				rest.FirstLine, quoteAll(rest.Names), rest.FirstLine-1)
+		}
 	}
 	return nil
 }

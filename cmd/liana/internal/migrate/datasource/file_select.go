@@ -64,14 +64,13 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 					c.selection.Width, name)
 			}
 			index = n - 1
-		} else if err == nil && index < 0 && file.Format == datafile.JSONLines {
-			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
-		} else if err != nil || index < 0 {
+		} else if err != nil || index < 0 && file.Format != datafile.JSONLines { // Later lines may have a key.
 			return cli.Usagef("--where: the file does not have exactly one column %q; its columns are %s",
 				name, quoteAll(file.Names))
-		} else {
+		} else if index >= 0 {
 			name = file.Names[index]
 		}
+		cond.value = c.withoutSpaces(cond.value)
 
 		column := datafile.Column{Name: name, Index: index}
 		if i := slices.Index(c.selection.Columns[c.fromFile():], column); i >= 0 {
@@ -84,10 +83,18 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 	return nil
 }
 
+// withoutSpaces returns a value as --where compares it. Even in quotes, "canceled " is no other status than "canceled".
+func (c *fileColumns) withoutSpaces(value []byte) []byte {
+	if c.isExport {
+		return value
+	}
+	return bytes.TrimSpace(value)
+}
+
 // matches reports whether the fields of a record satisfy --where.
 func (c *fileColumns) matches(fields [][]byte) bool {
 	for i, conditions := range c.conditions {
-		if !satisfies(fields[c.fromFile()+i], conditions) {
+		if !satisfies(c.withoutSpaces(fields[c.fromFile()+i]), conditions) {
 			return false
 		}
 	}
@@ -98,7 +105,7 @@ func (c *fileColumns) matches(fields [][]byte) bool {
 func (c *fileColumns) excludesBy(column datafile.Column, fields [][]byte) bool {
 	for i, conditions := range c.conditions {
 		at := c.fromFile() + i
-		if isSameColumn(c.selection.Columns[at], column) && !satisfies(fields[at], conditions) {
+		if isSameColumn(c.selection.Columns[at], column) && !satisfies(c.withoutSpaces(fields[at]), conditions) {
 			return true
 		}
 	}
@@ -237,6 +244,19 @@ func (c *rowChoice) drop(number uint64) {
 	c.count++
 }
 
+// add moves the value of the row next to the row kept. It returns false if the sum does not fit in 64 bits.
+func (c *rowChoice) add(kept *occurrence, next occurrence) bool {
+	sum := kept.value + next.value
+	if (sum < kept.value) != (next.value < 0) {
+		return false
+	}
+
+	kept.value = sum
+	c.sums[kept.number] = sum
+	c.drop(next.number)
+	return true
+}
+
 func (c *rowChoice) dropped(number uint64) bool {
 	return number/64 < uint64(len(c.superseded)) && c.superseded[number/64]&(1<<(number%64)) != 0
 }
@@ -250,8 +270,10 @@ func (f *dataFile) scan(
 ) (ambiguities []string, err error) {
 	result, err := findDuplicates(ctx, rows, visit)
 	switch {
-	case err != nil || !f.Seekable():
-		return nil, err
+	case err != nil:
+		return nil, fmt.Errorf("nothing was written: %w", err)
+	case !f.Seekable():
+		return nil, nil
 	case len(f.where) > 0 && result.matching == 0:
 		return []string{fmt.Sprintf(
 			"%s matches none of the %s; values are compared exactly, including case",
@@ -331,34 +353,35 @@ func (f *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 
 	f.opts.Duplicates = duplicates
 	f.choice.sums = make(map[uint64]int64)
+	f.hasSums = duplicates == "sum" || f.writesTotals()
 	var ambiguity string
 	ambiguities, err = f.scan(ctx, f.newRows(f.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
-		sum := kept.value + next.value
 		switch {
 		case !next.matches || ambiguity != "":
-			return
 		case !kept.matches:
 			*kept = next
-			return
 		case duplicates == "":
 			ambiguity = fmt.Sprintf("%ss %d and %d set the same counter; use --duplicates sum if the rows add up, "+
 				"or --duplicates first or last if one of them has the value", f.rowNoun(), kept.number, next.number)
-			return
+		case duplicates == "first":
+			f.choice.drop(next.number)
 		case duplicates == "last":
-			*kept, next = next, *kept
-		case duplicates == "sum" && (sum < kept.value) != (next.value < 0):
-			ambiguity = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
-				f.rowNoun(), next.number)
-			return
-		case duplicates == "sum":
-			kept.value = sum
-			f.choice.sums[kept.number] = sum
+			f.choice.drop(kept.number)
+			*kept = next
+		case !f.choice.add(kept, next):
+			ambiguity = f.overflowAmbiguity(next)
 		}
-		f.choice.drop(next.number)
 	})
 
 	if ambiguity != "" {
 		ambiguities = append(ambiguities, ambiguity)
 	}
-	return ambiguities, err
+	if err != nil || len(ambiguities) > 0 || !f.writesTotals() {
+		return ambiguities, err
+	}
+	return f.sumDays(ctx)
+}
+
+func (f *counterFile) overflowAmbiguity(row occurrence) string {
+	return fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits", f.rowNoun(), row.number)
 }

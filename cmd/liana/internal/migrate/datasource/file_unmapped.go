@@ -58,7 +58,19 @@ func (f *dataFile) columnAmbiguities(ctx context.Context) ([]string, error) {
 			}
 		}
 	})
-	return unmappedAmbiguities(unmapped, asFlags), err
+
+	// A column without a name and without values is only space, as after a delimiter at the end of each line.
+	var remaining []*unmappedColumn
+	for i, column := range unmapped {
+		index := selection.Columns[first+i].Index
+		isUnnamed := f.Format == datafile.Delimited && (!selection.Header || index >= len(f.Names) || f.Names[index] == "")
+		if isUnnamed && !column.inWhere && slices.Equal(column.values, []string{`""`}) {
+			c.selection.Blank = append(c.selection.Blank, index)
+		} else {
+			remaining = append(remaining, column)
+		}
+	}
+	return unmappedAmbiguities(remaining, asFlags), err
 }
 
 // columnNames returns the name of each column. A column of delimited text that has no name is known by its number.
@@ -103,7 +115,7 @@ func (f *dataFile) eachSampleRow(ctx context.Context, selection datafile.Selecti
 		if err := reader.Next(&record); err == nil {
 			visit(record.Fields)
 		} else if !IsRowError(err) {
-			break // The import reports a read error after it has written the earlier rows.
+			break // The check of the whole file reports a read error.
 		}
 	}
 	return ctx.Err()

@@ -97,11 +97,14 @@ func (f idFormat) wrapperError(text string) error {
 	advice := fmt.Sprintf("if the application uses these exact IDs, keep them with %s; otherwise correct the source, "+
 		"or name the wrapper in %s (%s)",
 		f.syntax.setting("id-wrapper", "none"), f.syntax.mention("id-wrapper"), WrapperNames)
-	if f.syntax == asFlags && strings.HasPrefix(text, " ") { // A wrapper would leave the space in labels.
-		advice = "if a space follows each delimiter, add it to --delimiter; " + advice
-	}
 	return &wrappedIDError{fmt.Errorf("id %.80q appears to have a wrapper of a serializer or an exporter; %s",
 		text, advice)}
+}
+
+// prefixError is like wrapperError for a string ID that starts with its own vertex type, as in user:ann.
+func (f idFormat) prefixError() error {
+	return &wrappedIDError{rejectf(`an ID starts with its vertex type, as in "user:ann"; remove that prefix as in %s, `+
+		"or keep it with %s", f.syntax.setting("id-wrapper", "'user:{id}'"), f.syntax.setting("id-wrapper", "none"))}
 }
 
 // encodings returns the forms in which the source may store id: bare, and in each of its wrappers.

@@ -2,7 +2,7 @@ package datasource
 
 import (
 	"cmp"
-	"encoding/json"
+	"encoding/json/v2"
 	"slices"
 	"strings"
 	"time"
@@ -34,8 +34,12 @@ type Mapping struct {
 	Label   string `json:"label,omitempty"` // the label of every row, or LABEL=VALUE pairs for the label column
 
 	zone   *time.Location // see timeParser.zone
-	ids    idFormat
-	syntax optionSyntax
+	format dateFormat
+	// assumesUTC is true if the user has not chosen the zone. zoneUser then names what needs that choice, or is empty.
+	assumesUTC bool
+	zoneUser   string
+	ids        idFormat
+	syntax     optionSyntax
 	// labelOf translates the values of the label column. It is nil if they are the labels.
 	labelOf map[string]string
 	// allowDamaged accepts text that looks as if another tool had damaged it.
@@ -144,9 +148,13 @@ func (m *Mapping) checkSourceType(_ *lianav1.Mutation, field []byte) error {
 	return nil
 }
 
+func (m *Mapping) newTimeParser(unit timeUnit) *timeParser {
+	return &timeParser{unit: unit, zone: m.zone, format: m.format, syntax: m.syntax}
+}
+
 // timeColumn returns a parser for dates, and for numbers in the given unit.
 func (m *Mapping) timeColumn(name string, unit timeUnit) columnParser {
-	parser := &timeParser{unit: unit, zone: m.zone}
+	parser := m.newTimeParser(unit)
 	return func(mutation *lianav1.Mutation, field []byte) error {
 		if field == nil {
 			return rejectf("%s: must not be NULL", name)
@@ -155,6 +163,9 @@ func (m *Mapping) timeColumn(name string, unit timeUnit) columnParser {
 		micros, err := parser.parse(field)
 		if err != nil {
 			return rejectf("%s: %v", name, err)
+		}
+		if parser.usedZone && m.zoneUser != "" {
+			return errNeedsZone(name, field, m.zoneUser)
 		}
 		return m.setTime(mutation, name, micros)
 	}
@@ -195,12 +206,9 @@ func propertiesColumn(m *lianav1.Mutation, field []byte) error {
 	if len(field) == 0 {
 		return nil
 	}
-	if err := datafile.CheckJSONText(field); err != nil {
-		return rejectf("properties: %v", err)
-	}
 	var properties map[string]string
 	if err := json.Unmarshal(field, &properties); err != nil {
-		return rejectf("properties: want a JSON object of strings: %v", err)
+		return rejectf("properties: want a JSON object of strings: %s", datafile.DescribeJSONError(err))
 	}
 	for name, value := range properties {
 		if err := setProperty(m, name, value); err != nil {
@@ -259,6 +267,10 @@ func (m *Mapping) Apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	if !m.ids.keepOthers && m.vertices.hasPrefixedID(mutation) {
+		return m.ids.prefixError()
 	}
 
 	if err := m.applyColumns(mutation, fields); err != nil {

@@ -2,7 +2,7 @@ package datasource
 
 import (
 	"cmp"
-	"encoding/json"
+	"encoding/json/v2"
 	"slices"
 	"strings"
 	"time"
@@ -74,18 +74,19 @@ func (m *Mapping) labelColumn(mutation *lianav1.Mutation, field []byte) error {
 
 // labelsColumn parses a JSON array of strings. An empty field sets no labels.
 func labelsColumn(m *lianav1.Mutation, field []byte) error {
-	if err := datafile.CheckJSONText(field); err != nil {
-		return rejectf("labels: %v", err)
+	if len(field) == 0 {
+		return nil
 	}
-	if len(field) > 0 && json.Unmarshal(field, &m.Labels) != nil {
-		return rejectf("labels: want a JSON array of strings, got %.80q; a single label has the role label", field)
+	if err := json.Unmarshal(field, &m.Labels); err != nil {
+		return rejectf("labels: want a JSON array of strings, got %.80q (%s); a single label has the role label",
+			field, datafile.DescribeJSONError(err))
 	}
 	return nil
 }
 
 // expiryColumn returns a parser for dates, and for numbers in the given unit. A missing time sets no expiry.
 func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
-	parser := &timeParser{unit: unit, zone: m.zone}
+	parser := m.newTimeParser(unit)
 	return func(mutation *lianav1.Mutation, field []byte) (err error) {
 		// PostgreSQL writes this for "never". Without an expiry of its own, the edge would get that of its type.
 		if string(field) == "infinity" {
@@ -96,6 +97,9 @@ func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 		}
 		if mutation.ExpireAt, err = parser.parse(field); err != nil {
 			return rejectf("%s: %v", name, err)
+		}
+		if parser.usedZone && m.assumesUTC {
+			return errNeedsZone(name, field, "the expiry")
 		}
 		if at := mutation.ExpireAt; at < graph.StartOf1971 || at >= graph.StartOf10000 {
 			return rejectf("%s: %s is not in the years 1971 to 9999; check the unit "+
@@ -162,7 +166,7 @@ func (m *Mapping) Warning(mutation *lianav1.Mutation) string {
 		return "the edge type resolves conflicts by time, so the newest write wins regardless of " +
 			m.syntax.mention("duplicates")
 	}
-	return m.vertices.warning(mutation)
+	return ""
 }
 
 // IsOlderThanTTL reports whether the ttl of its type would delete an edge at once, although its row has no expiry.

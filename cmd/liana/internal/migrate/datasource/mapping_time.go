@@ -2,7 +2,6 @@ package datasource
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -18,15 +17,17 @@ import (
 type timeUnit struct {
 	name  string
 	nanos int64
+	// isDefault is true if the role names no unit. A number such as 20240607 is then a date.
+	isDefault bool
 }
 
 // timeUnits maps each time role to its unit.
 var timeUnits = map[string]timeUnit{
-	"time_s":  {"seconds", 1e9},
-	"time_ms": {"milliseconds", 1e6},
-	"time_us": {"microseconds", 1e3},
-	"time_ns": {"nanoseconds", 1},
-	"time":    {"microseconds", 1e3},
+	"time_s":  {name: "seconds", nanos: 1e9},
+	"time_ms": {name: "milliseconds", nanos: 1e6},
+	"time_us": {name: "microseconds", nanos: 1e3},
+	"time_ns": {name: "nanoseconds", nanos: 1},
+	"time":    {name: "microseconds", nanos: 1e3, isDefault: true},
 }
 
 // These constants tell the user how to select the unit of a time in each kind of source.
@@ -37,21 +38,6 @@ const (
 	tableUnitAdvice = "the role time_s, time_ms, time_us or time_ns in columns"
 )
 
-// dateLayouts lists the accepted forms of a date. Package time also accepts a fraction after the
-// seconds.
-var dateLayouts = func() []string {
-	layouts := []string{time.RFC3339}
-	for _, zone := range []string{
-		"", "Z07", "Z07:00", "Z0700", "Z07:00:00", " Z07:00", " Z0700", " -0700 MST", " MST",
-	} {
-		for _, clock := range []string{" 15:04:05", "T15:04:05", " 15:04", "T15:04"} {
-			layouts = append(layouts, time.DateOnly+clock+zone)
-		}
-	}
-	return append(layouts, time.DateOnly, "2006/1/2 15:04:05", "2006/1/2 15:04", "2006/1/2",
-		time.RubyDate, time.UnixDate, time.RFC1123Z, time.RFC1123)
-}()
-
 var errTimeRange = errors.New("is out of range")
 
 // timeParser converts the values of one column to microseconds since 1970. It is not safe for
@@ -60,67 +46,82 @@ type timeParser struct {
 	unit timeUnit
 	// zone applies to dates that have none. If it is nil, only numbers and RFC 3339 are accepted.
 	zone *time.Location
-	// layout is the index of the last layout that matched. It is tried first.
-	layout int
+	// format, if not empty, describes all dates except those in RFC 3339.
+	format dateFormat
+	syntax optionSyntax
+	// usedZone is true if the last value that was parsed had no zone of its own.
+	usedZone bool
 }
 
 // parse reads a date, or a number in the parser's unit. It truncates to microseconds.
 func (p *timeParser) parse(field []byte) (int64, error) {
+	d, err := p.parseAsWritten(field)
+	if p.usedZone = err == nil && !d.hasZone; p.usedZone {
+		return resolveLocalTime(d.Time, p.zone).UnixMicro(), nil
+	}
+	return d.UnixMicro(), err
+}
+
+// hasTimeOfDay reports whether a field is valid, and shows another time than midnight.
+func (p *timeParser) hasTimeOfDay(field []byte) bool {
+	d, err := p.parseAsWritten(field)
+	return err == nil && d.Format(time.TimeOnly) != "00:00:00"
+}
+
+func (p *timeParser) parseAsWritten(field []byte) (date, error) {
+	var formatErr error
+	if p.format != "" {
+		var d date
+		if d, formatErr = p.format.parse(string(field), p.zone); formatErr == nil {
+			return d, nil
+		}
+	} else if p.unit.isDefault && p.zone != nil {
+		if d, ok := parseCompactDate(field); ok {
+			return d, nil
+		}
+	}
+
 	micros, err := parseEpoch(field, p.unit)
 	switch {
 	case err == nil:
-		return micros, nil
+		return date{time.UnixMicro(micros).UTC(), true}, nil
 	case errors.Is(err, errTimeRange):
-		return 0, fmt.Errorf("%s %w", field, err)
+		return date{}, fmt.Errorf("%s %w", field, err)
 	}
 
 	text := string(field)
-	if t, ok := p.parseDate(text, p.layout); ok {
-		return t.UnixMicro(), nil
-	}
-
-	if scientificNumber.MatchString(text) {
-		return 0, fmt.Errorf("%q %s", text, floatDamage)
-	}
-	if p.zone == nil {
-		return 0, fmt.Errorf("%q is neither RFC 3339 nor a number of %s since 1970; other dates need a time zone",
-			text, p.unit.name)
-	}
-
-	for i := range dateLayouts {
-		if t, ok := p.parseDate(text, i); ok {
-			p.layout = i
-			return t.UnixMicro(), nil
+	if p.format != "" || p.zone == nil {
+		if t, err := time.Parse(time.RFC3339, text); err == nil {
+			return date{t, true}, nil
 		}
+	} else if d, err := parseYearFirst(text); err == nil {
+		return d, nil
 	}
-	return 0, fmt.Errorf("%q %s", text, p.explain(text))
+	return date{}, fmt.Errorf("%.80q %s", text, p.explain(text, formatErr))
 }
 
-func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
-	layout := dateLayouts[layoutIndex]
-	zone := cmp.Or(p.zone, time.UTC)
-	// Java's ZonedDateTime appends the zone name to the offset. Without an offset, it must not be ignored.
-	if strings.HasSuffix(text, "]") && strings.Contains(layout, "07") {
-		text, _, _ = strings.Cut(text, "[")
+// explain returns the reason that text is not a time. formatErr is the error of the parser's format, if it has one.
+func (p *timeParser) explain(text string, formatErr error) string {
+	format := p.syntax.mention("time-format")
+	switch {
+	case scientificNumber.MatchString(text):
+		return floatDamage
+	case p.zone == nil:
+		return "is neither RFC 3339 nor a number of " + p.unit.name + " since 1970; other dates need a time zone"
+	case errors.Is(formatErr, errUnknownAbbreviation):
+		return "has an ambiguous zone abbreviation; name the zone with " + p.syntax.mention("time-zone") +
+			", such as America/Los_Angeles"
+	case formatErr != nil:
+		return fmt.Sprintf("is not a date in the format %q of %s", p.format, format)
 	}
+	return "is neither a date such as 2024-06-07 08:09:10 nor a decimal number of " + p.unit.name + " since 1970; " +
+		"describe other dates with " + format + ", such as '%m/%d/%Y %H:%M' or '%d.%m.%Y'"
+}
 
-	if !strings.Contains(layout, "07") && !strings.Contains(layout, "MST") {
-		clock, err := time.Parse(layout, text)
-		return resolveLocalTime(clock, zone), err == nil
-	}
-
-	t, err := time.ParseInLocation(layout, text, zone)
-	if err != nil {
-		return time.Time{}, false
-	}
-	if layoutIndex == 0 {
-		return t, true
-	}
-
-	// Package time gives an unknown abbreviation, such as PST, the offset 0.
-	onlyAbbreviation := strings.Contains(layout, "MST") && !strings.Contains(layout, "-0700")
-	name, _ := t.Zone()
-	return t, !onlyAbbreviation || t.Location() == zone || name == "UTC" || name == "GMT"
+// errNeedsZone rejects a date without a zone. user is the part of the data whose answers depend on it.
+func errNeedsZone(role string, field []byte, user string) error {
+	return rejectf("%s: %.80q has no time zone, but %s depends on it; add the zone in which the dates were written, "+
+		"as in --time-zone +08:00 or --time-zone UTC", role, field, user)
 }
 
 // resolveLocalTime returns the moment at which the clocks of a zone show the same as clock does in UTC. If a change of
@@ -141,21 +142,6 @@ func resolveLocalTime(clock time.Time, zone *time.Location) time.Time {
 func offsetAt(t time.Time, zone *time.Location) time.Duration {
 	_, seconds := t.In(zone).Zone()
 	return time.Duration(seconds) * time.Second
-}
-
-// explain returns the reason that text is not a time.
-func (p *timeParser) explain(text string) string {
-	for _, layout := range dateLayouts {
-		if _, err := time.Parse(layout, text); err == nil {
-			return "has an ambiguous zone abbreviation; name the zone with --time-zone, such as America/Los_Angeles"
-		}
-	}
-	date, _, _ := strings.Cut(text, " ")
-	parts := strings.FieldsFunc(date, func(r rune) bool { return strings.ContainsRune("/.-", r) })
-	if len(parts) == 3 && len(parts[0]) <= 2 {
-		return "could start with the day or the month; format dates as 2024-06-07 08:09:10"
-	}
-	return "is neither a date such as 2024-06-07 08:09:10 nor a decimal number of " + p.unit.name + " since 1970"
 }
 
 // parseEpoch converts a decimal number, which may have a fraction, to microseconds. It avoids
@@ -199,11 +185,8 @@ func parseEpoch(field []byte, unit timeUnit) (int64, error) {
 
 // parseTimeZone parses --time-zone, which is an IANA name or an offset. The default is UTC.
 func parseTimeZone(text string, s optionSyntax) (*time.Location, error) {
-	for _, layout := range []string{"-07:00", "-0700", "-07"} {
-		if t, err := time.Parse(layout, text); err == nil {
-			_, offset := t.Zone()
-			return time.FixedZone(t.Format("-07:00"), offset), nil
-		}
+	if zone, ok := parseOffset(text); ok {
+		return zone, nil
 	}
 	zone, err := time.LoadLocation(text)
 	if err != nil || zone == time.Local { // "Local" would depend on the machine that runs the command.
@@ -225,10 +208,6 @@ func isMissingTime(field []byte) bool {
 	}
 	return bytes.HasPrefix(field, []byte("0000-00-00"))
 }
-
-// MinPlausibleTime is about the year 1980. An earlier timestamp suggests a wrong unit, such as
-// seconds that were read as milliseconds.
-const MinPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
 
 // FallbackTime replaces a missing time in a table or in Redis, unless the user chooses another. It is so early that
 // such edges come last in their lists.

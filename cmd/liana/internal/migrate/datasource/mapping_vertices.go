@@ -137,18 +137,15 @@ func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, 
 	return id, nil
 }
 
-// warning returns a warning if a string ID in m still begins with "type:", which suggests that an
-// exported file is being read with the wrong --columns. Otherwise it returns "".
-func (c *vertexColumns) warning(m *lianav1.Mutation) string {
-	if c.prefixed || c.hasSrcType {
-		return ""
+// hasPrefixedID reports whether a string ID in m still begins with "type:", which suggests that an
+// exported file is being read with the wrong --columns.
+func (c *vertexColumns) hasPrefixedID(m *lianav1.Mutation) bool {
+	if c.prefixed || c.hasSrcType || !c.hasStringIDs {
+		return false
 	}
 
 	prefixesDst := func(e endpoint) bool { return e.looksPrefixed(m.DstId) }
-	if !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, prefixesDst) {
-		return ""
-	}
-	return `a "type:" prefix was kept as part of a string ID; to import an export, give a column the role type`
+	return c.from.looksPrefixed(m.SrcId) || slices.ContainsFunc(c.to, prefixesDst)
 }
 
 // Variant is an edge type, restricted to one of its destination types.

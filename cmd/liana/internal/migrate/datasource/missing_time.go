@@ -27,6 +27,18 @@ func missingTimeAmbiguities(in Inspection, info Info) []string {
 	return nil
 }
 
+// findUserOfTime describes something whose answers change if the times of a type's edges are off by hours, or
+// returns "".
+func findUserOfTime(schema *graph.Schema, def *graph.EdgeTypeDef) string {
+	switch {
+	case def.TTL > 0:
+		return "the ttl of " + def.Name
+	case def.ConflictWindow > 0:
+		return "the resolution of conflicts in " + def.Name
+	}
+	return findWindowOver(schema, def.Name)
+}
+
 // findWindowOver describes a ranking or a metric that counts the edges of a type by their time, or returns "".
 func findWindowOver(schema *graph.Schema, edgeType string) string {
 	for _, ranking := range schema.Rankings() {

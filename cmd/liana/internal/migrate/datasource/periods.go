@@ -40,6 +40,24 @@ func (p periodParser) setDay(row *Row, day string) error {
 	return p.setPeriod(row, start, start+dayMicros)
 }
 
+// setMoment selects the period that contains the given time.
+func (p periodParser) setMoment(row *Row, moment string) error {
+	at, err := p.times.parse([]byte(moment))
+	if err != nil {
+		return rejectf("day: %v", err)
+	}
+	if at < graph.StartOf1971 || at > time.Now().Add(maxFutureTime).UnixMicro() {
+		return rejectf("day: %.80q is in 1970 or in the future; want a date or microseconds since 1970", moment)
+	}
+
+	_, ps := p.metricOf(row)
+	if ps == nil {
+		return p.setPeriod(row, at, at) // It explains the error.
+	}
+	period := ps.PeriodOf(at)
+	return p.setPeriod(row, period.Micros(), ps.Next(period).Micros())
+}
+
 // setRange selects the time from one field until another.
 func (p periodParser) setRange(row *Row, startField, endField string) error {
 	start, err := p.times.parse([]byte(startField))

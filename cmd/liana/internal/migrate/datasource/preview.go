@@ -27,6 +27,11 @@ type PreviewResult struct {
 	Rows    []PreviewRow `json:"rows"`
 }
 
+// HasRejected reports whether any of the rows is invalid.
+func (p *PreviewResult) HasRejected() bool {
+	return slices.ContainsFunc(p.Rows, func(row PreviewRow) bool { return row.Rejected != "" })
+}
+
 // PreviewRow is one row of a source. Exactly one of Edge, Counter and Rejected is set.
 type PreviewRow struct {
 	Number  uint64 `json:"number"`

@@ -57,6 +57,10 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 // useSchema records the definition of the edge type, and how to parse the IDs at each end.
 func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
 	m.def = *def
+	if m.assumesUTC {
+		m.zoneUser = findUserOfTime(schema, def)
+	}
+
 	m.vertices.from.stringIDs = cli.HasStringIDs(schema, m.From)
 	m.vertices.from.ids = m.ids
 	for i, to := range m.vertices.to {

@@ -62,6 +62,10 @@ type Info struct {
 	ids idFormat
 	// ambiguities returns the ambiguities that are specific to the kind of source.
 	ambiguities func(context.Context) ([]string, error)
+	// checkedRows returns the reader of ForCheck. It is nil unless the source is a file.
+	checkedRows func() RowReader
+	// storedAmbiguities, if non-nil, returns the ambiguities that depend on the data in the cluster.
+	storedAmbiguities func(context.Context, Target) ([]string, error)
 	// duplicates lists the valid values of --duplicates.
 	duplicates []string
 	// resolveDuplicates, if non-nil, decides which rows the source returns, or returns ambiguities. It
@@ -143,6 +147,8 @@ type Row struct {
 	excluded bool
 	// periodsSince is the start of the periods that an export has beside the total in Counter, or 0.
 	periodsSince int64
+	// isSumOfDays is set if Counter is a total that the reader has computed from the days in a file.
+	isSumOfDays bool
 	// Text identifies the row in the rejects file.
 	Text []byte
 	// Warning, if not empty, describes an adjustment that was made to the row.

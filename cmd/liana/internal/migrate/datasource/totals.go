@@ -51,7 +51,7 @@ type totalsReader struct {
 
 func (r totalsReader) Next(ctx context.Context) (Row, error) {
 	row, err := r.RowReader.Next(ctx)
-	if err != nil || row.Vanished || row.Counter == nil || row.Counter.Ref.Period != nil {
+	if err != nil || row.Vanished || row.Counter == nil || row.Counter.Ref.Period != nil || row.isSumOfDays {
 		return row, err
 	}
 	return row, r.check(ctx, row)

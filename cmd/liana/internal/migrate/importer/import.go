@@ -122,6 +122,7 @@ func Run(
 	if opts.AllowEmptyPeriods {
 		searched = nil
 	}
+	file := datasource.ForCheck(source)
 	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince, searched)
 
 	if err := target.History.Advance(ctx); err != nil {
@@ -133,6 +134,13 @@ func Run(
 	r.checkpoint.Add = opts.Add
 	if !opts.NoResume {
 		if err := r.resume(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	if file != nil && r.checkpoint.Bookmark == nil { // The run that saved a checkpoint has checked the same file.
+		file = datasource.CheckTotals(file, first.Schema, opts.PeriodsSince, searched)
+		if err := checkFile(ctx, file, opts, console.NewProgress("rows checked")); err != nil {
 			return nil, err
 		}
 	}
@@ -316,9 +324,10 @@ func newCheckpoint(info datasource.Info) (checkpoint, error) {
 }
 
 // Preview converts the first rows of source as Run would. It reads the schema from target, but
-// writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree.
+// writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree. If
+// the first rows of a file are valid, it also checks the others, and may return both a result and an error.
 func Preview(
-	ctx context.Context, source datasource.Source, target datasource.Target, opts Options,
+	ctx context.Context, source datasource.Source, target datasource.Target, opts Options, console cli.Console,
 ) (*datasource.PreviewResult, error) {
 	first, err := datasource.PrepareImport(ctx, source, target, opts.Duplicates, opts.Add != "", opts.BatchSize)
 	if err != nil {
@@ -330,6 +339,7 @@ func Preview(
 		}
 	}
 
+	file := datasource.ForCheck(source)
 	source = datasource.CheckTotals(source, first.Schema, opts.PeriodsSince, nil)
 	preview, err := datasource.ReadPreview(ctx, source, opts.Add != "")
 	if err != nil {
@@ -340,5 +350,10 @@ func Preview(
 			preview.Rows[i] = datasource.PreviewRow{Number: row.Number, Rejected: errOlderThanTTL.Error()}
 		}
 	}
-	return preview, nil
+
+	if file == nil || preview.HasRejected() {
+		return preview, nil
+	}
+	file = datasource.CheckTotals(file, first.Schema, opts.PeriodsSince, nil)
+	return preview, checkFile(ctx, file, opts, console.NewProgress("rows checked"))
 }

@@ -40,7 +40,6 @@ type importer struct {
 	stopped        bool
 	loadedInBulk   bool // a bulk load has been committed
 	inversePending uint64
-	earliest       int64 // earliest time found in a row, or 0
 
 	rejectsFile *os.File
 	rejects     *csv.Writer // if nil, rejected rows go to stderr
@@ -129,12 +128,6 @@ func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result
 	r.counts.Read += b.Rows
 	r.counts.Skipped += uint64(len(vanished))
 	r.countImported(s)
-
-	for _, m := range b.Mutations {
-		if m.Time != 0 && m.Time != r.source.DefaultTime && (r.earliest == 0 || m.Time < r.earliest) {
-			r.earliest = m.Time
-		}
-	}
 
 	r.explainFutureTimes(b, s.Rejected)
 	rejects := slices.Concat(b.Rejected, s.Rejected)
@@ -324,10 +317,6 @@ func (r *importer) printWarnings() {
 	if r.inversePending > 0 {
 		r.logf("the inverse is pending for %s and will be written automatically",
 			cli.Plural(r.inversePending, "created edge"))
-	}
-	if r.earliest != 0 && r.earliest < datasource.MinPlausibleTime && r.source.UnitAdvice != "" {
-		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (%s)",
-			cli.FormatTime(r.earliest), r.source.UnitAdvice)
 	}
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
 		r.logf("warning: %s: %s", cli.Plural(r.checkpoint.Warnings[text], "row"), text)

@@ -21,6 +21,9 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v4"
+	"golang.org/x/text/encoding"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // maxFileBytes is far more than the URLs of a thousand servers need.
@@ -105,7 +108,7 @@ func readDocument(path string) (*yaml.Node, error) {
 	}
 	defer f.Close()
 
-	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	text, err := io.ReadAll(io.LimitReader(cli.DecodeText(f, encoding.Nop), maxFileBytes+1))
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +128,7 @@ func readDocument(path string) (*yaml.Node, error) {
 	}
 
 	root := document.Content[0]
-	return root, rejectTags(root, strings.Split(strings.TrimPrefix(string(text), "\ufeff"), "\n"))
+	return root, rejectTags(root, strings.Split(string(text), "\n"))
 }
 
 // entry is a key of a YAML mapping, and its value.
