@@ -295,8 +295,8 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 
 		// This is no row error, because a repair would then delete the edges that an import with keep has added.
 		if losesTTL && r.opts.Expiring == "" {
-			return Row{}, fmt.Errorf("the key %q has a TTL, which an edge or a metric does not inherit; "+
-				"add expiring: keep to import such keys without it, or expiring: skip to omit them", item.Key)
+			return Row{}, fmt.Errorf("the key %q has a TTL, or a field with one, which an edge or a metric does not "+
+				"inherit; add expiring: keep to import such data without it, or expiring: skip to omit it", item.Key)
 		}
 
 		r.members++

@@ -91,9 +91,16 @@ func (s *redisSource) Neighbors(
 ) (all []string, err error) {
 	key, names := s.listKeys(v, d, id)
 	for _, name := range names {
-		members, err := s.client.Scan(ctx, key.Kind, name, limit)
+		items, err := s.client.Scan(ctx, key.Kind, name, limit)
 		if err != nil {
 			return nil, err
+		}
+
+		var members []string
+		for _, item := range items {
+			if item.ExpireAt == 0 || s.opts.Expiring != "skip" {
+				members = append(members, item.Member)
+			}
 		}
 		all = append(all, key.edges.vertices.parseNeighbors(v, d, members)...)
 	}

@@ -2,7 +2,7 @@
 // incremental commands (the SCAN family and GETRANGE), so it does not block other clients.
 //
 // A key that exists for the whole scan is returned at least once. SCAN guarantees this only within
-// one server process, so a node is rescanned if its run_id changes. In a cluster, slots that move
+// one server process, so a node is rescanned if it restarts. In a cluster, slots that move
 // during a pass are scanned again. Callers must tolerate duplicates.
 package rediskeys
 
@@ -15,6 +15,7 @@ import (
 	"net"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -39,6 +40,8 @@ type Client struct {
 	// the same client; otherwise it is nil.
 	client  redis.UniversalClient
 	cluster *redis.ClusterClient
+	// lacksFieldTTLs is set once the server has turned out to be too old to expire the fields of a hash.
+	lacksFieldTTLs atomic.Bool
 	// logf receives notices for the user, such as retries.
 	logf func(format string, args ...any)
 }
@@ -60,35 +63,56 @@ func Open(ctx context.Context, address *url.URL, password string, logf func(stri
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connecting to %s: %w", address.Host, err), single.Close())
 	}
-	if !strings.Contains(info, "cluster_enabled:1") {
-		return &Client{client: single, logf: logf}, nil
-	}
 
-	cluster := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs:     []string{options.Addr},
-		Username:  options.Username,
-		Password:  options.Password,
-		TLSConfig: options.TLSConfig,
-		Dialer:    options.Dialer,
+	switch infoField(info, "cluster_enabled") {
+	case "0":
+		return &Client{client: single, logf: logf}, nil
+	case "1":
+		cluster := newClusterClient(options)
+		return &Client{client: cluster, cluster: cluster, logf: logf}, single.Close()
+	}
+	err = fmt.Errorf("the INFO of %s lacks cluster_enabled, so other servers may have some of the keys; "+
+		"give the address of the server itself instead of a proxy or a sentinel", address.Host)
+	return nil, errors.Join(err, single.Close())
+}
+
+// newClusterClient returns a client that treats every node as the options treat the one that they name.
+func newClusterClient(options *redis.Options) *redis.ClusterClient {
+	return redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs:        []string{options.Addr},
+		Protocol:     options.Protocol,
+		Username:     options.Username,
+		Password:     options.Password,
+		TLSConfig:    options.TLSConfig,
+		Dialer:       options.Dialer,
+		DialTimeout:  options.DialTimeout,
+		ReadTimeout:  options.ReadTimeout,
+		WriteTimeout: options.WriteTimeout,
+		NewClient: func(node *redis.Options) *redis.Client {
+			node.DB = options.DB // A cluster of Valkey has several databases. One of Redis refuses all but the first.
+			return redis.NewClient(node)
+		},
 	})
-	return &Client{client: cluster, cluster: cluster, logf: logf}, single.Close()
 }
 
 // Close closes all connections.
 func (c *Client) Close() error { return c.client.Close() }
 
-// RequirePrimary returns an error if the server is a replica. In a cluster, only primaries are read.
+// RequirePrimary returns an error unless the server says that it is a primary. In a cluster, only those are read.
 func (c *Client) RequirePrimary(ctx context.Context) error {
 	if c.cluster != nil {
 		return nil
 	}
 	return c.withRetry(ctx, func() error {
 		info, err := c.client.Info(ctx, "replication").Result()
-		if strings.Contains(info, "role:slave") {
-			return errors.New("the Redis server is a replica, so it may lack members whose edges must not be " +
-				"deleted; use the primary")
+		if err != nil {
+			return err
 		}
-		return err
+		if role := infoField(info, "role"); role != "master" {
+			return fmt.Errorf("the Redis server is a replica or a proxy (its role is %q), so it may lack members "+
+				"whose edges must not be deleted; use the primary", role)
+		}
+		return nil
 	})
 }
 
@@ -120,22 +144,26 @@ func isTransient(err error) bool {
 	return false
 }
 
-// pipeline calls fill to queue commands, and runs them as one Redis pipeline with retries. The
-// caller must check each command for an error reply.
+// pipeline calls fill to queue commands, and runs them as one Redis pipeline with retries. It returns any error
+// except the two that describe a key, redis.Nil and WRONGTYPE. The caller must check each command for those.
 func (c *Client) pipeline(ctx context.Context, client redis.UniversalClient, fill func(redis.Pipeliner)) error {
 	return c.withRetry(ctx, func() error {
 		pipe := client.Pipeline()
 		fill(pipe)
 		commands, err := pipe.Exec(ctx)
-		if err == nil {
-			return nil
+		if isFailure(err) {
+			return err
 		}
+
 		for _, command := range commands {
-			var reply redis.Error
-			if err := command.Err(); err != nil && (!errors.As(err, &reply) || isTransient(err)) {
+			if err := command.Err(); isFailure(err) {
 				return err
 			}
 		}
 		return nil
 	})
+}
+
+func isFailure(err error) bool {
+	return err != nil && !errors.Is(err, redis.Nil) && !redis.HasErrorPrefix(err, "WRONGTYPE")
 }

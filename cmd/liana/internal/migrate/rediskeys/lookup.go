@@ -112,18 +112,18 @@ func (c *Client) Size(ctx context.Context, kind Kind, key string) (uint64, error
 
 // Scan returns the members of one Redis key. It reads in small steps, and stops once the number of
 // members reaches limit. As with SSCAN, a member can appear more than once.
-func (c *Client) Scan(ctx context.Context, kind Kind, key string, limit int) ([]string, error) {
-	var names []string
+func (c *Client) Scan(ctx context.Context, kind Kind, key string, limit int) (Items, error) {
+	var items Items
 	for v := (&keyScan{key: key}); ; {
 		err := c.readChunks(ctx, []Pattern{{Kind: kind}}, []*keyScan{v})
 		if err = errors.Join(err, v.err); err != nil {
 			return nil, fmt.Errorf("reading the members of %s: %w", key, err)
 		}
 		for _, m := range v.allMembers() {
-			names = append(names, m.name)
+			items = append(items, Item{Key: key, Member: m.name, ExpireAt: cmp.Or(m.expireAt, v.expireAt)})
 		}
-		if v.cursor == 0 || len(names) >= limit {
-			return names, nil
+		if v.cursor == 0 || len(items) >= limit {
+			return items, nil
 		}
 	}
 }

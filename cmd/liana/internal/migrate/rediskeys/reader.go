@@ -1,11 +1,11 @@
 package rediskeys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -22,11 +22,11 @@ type Item struct {
 	// Value is the member's score in a sorted set, or its value in a Redis hash. A counter has a
 	// Value but no Member.
 	Member, Value string
-	// The expiration time is in microseconds since 1970, or 0 if the key has no TTL.
+	// The expiration time is in microseconds since 1970, or 0 if neither the key nor the member has a TTL.
 	ExpireAt int64
 	// Vanished is set if the key expired or was deleted after SCAN returned it.
 	Vanished bool
-	// Err is set if the key could not be read, for example because it has the wrong type.
+	// Err is set if the key could not be read because of its type or its name.
 	Err error
 	// After is the bookmark from which to resume after this item. Resuming may repeat earlier
 	// items.
@@ -41,10 +41,11 @@ type Bookmark struct {
 	// Slots records the owner of each hash slot at the start of this round. A round is one pass over all nodes.
 	Slots slotMap `json:"slots,omitempty"`
 	Round int     `json:"round"`
-	// Done lists the Redis run_id of each fully scanned node. RunID and Cursor belong to the current node.
-	Done   []string `json:"done,omitempty"`
-	RunID  string   `json:"run_id,omitempty"`
-	Cursor uint64   `json:"cursor"`
+	// Done lists the ID of each fully scanned node. Node is that of the current one, whose process has issued Cursor.
+	Done []string `json:"done,omitempty"`
+	Node string   `json:"node,omitempty"`
+	process
+	Cursor uint64 `json:"cursor"`
 	// Key and MemberCursor identify a partially read collection.
 	Key          string `json:"key,omitempty"`
 	MemberCursor uint64 `json:"member_cursor,omitempty"`
@@ -59,7 +60,9 @@ type Reader struct {
 	only     *Pattern
 	bookmark Bookmark
 	started  bool
-	nodes    []*redis.Client
+	// nodes holds the nodes that remain in this round. isIdentified is true if bookmark.Node is the ID of the first.
+	nodes        []*redis.Client
+	isIdentified bool
 
 	// page holds the keys from the latest SCAN reply that have not been fully read. They are
 	// processed last to first.
@@ -78,7 +81,7 @@ func (c *Client) Read(patterns []Pattern, from *Bookmark) *Reader {
 	}
 	if from != nil {
 		r.bookmark = *from
-		r.started = from.RunID != "" || len(from.Done) > 0
+		r.started = from.process != process{} || len(from.Done) > 0
 	}
 	return r
 }
@@ -151,6 +154,7 @@ func (r *Reader) emit(v *keyScan, before, after *Bookmark) {
 	for _, m := range members {
 		item.Member = m.name
 		item.Value = m.value
+		item.ExpireAt = cmp.Or(m.expireAt, v.expireAt)
 		item.After = before
 		r.items = append(r.items, item)
 	}
@@ -176,6 +180,9 @@ func (r *Reader) readPage(ctx context.Context) error {
 	if len(r.nodes) == 0 {
 		return r.finishRound(ctx)
 	}
+	if !r.isIdentified {
+		return r.identifyNode(ctx)
+	}
 	if r.lastPage {
 		return r.finishNode(ctx)
 	}
@@ -184,18 +191,15 @@ func (r *Reader) readPage(ctx context.Context) error {
 	if err != nil {
 		return r.handleNodeError(ctx, err)
 	}
-	if slices.Contains(r.bookmark.Done, run) {
-		r.nodes = r.nodes[1:]
-		return nil
-	}
 
-	if r.bookmark.RunID != run {
+	if !r.bookmark.isSame(run) {
 		stale := r.bookmark.Cursor != 0 // The cursor came from a previous Redis process, so discard this page.
 		r.restartNode(run)
 		if stale {
 			return nil
 		}
 	}
+	r.bookmark.process = run // The latest bounds are the least affected by the drift of the clocks.
 
 	r.pageStart = r.bookmark
 	r.nextPage = r.bookmark
@@ -220,17 +224,36 @@ func (r *Reader) readPage(ctx context.Context) error {
 	return r.client.readChunks(ctx, r.patterns, r.page)
 }
 
-// restartNode resets the scan of the current node to the beginning, and records the node's new run_id.
-func (r *Reader) restartNode(run string) {
-	if r.bookmark.RunID != "" {
+// identifyNode reads the ID of the next node, and skips the node if it has been scanned.
+func (r *Reader) identifyNode(ctx context.Context) error {
+	id, _, err := r.client.describeNode(ctx, r.nodes[0])
+	if err != nil {
+		return r.handleNodeError(ctx, err)
+	}
+	if slices.Contains(r.bookmark.Done, id) {
+		r.nodes = r.nodes[1:]
+		return nil
+	}
+
+	if id != r.bookmark.Node {
+		r.resetScan(process{})
+		r.bookmark.Node = id
+	}
+	r.isIdentified = true
+	return nil
+}
+
+// restartNode resets the scan of the current node to the beginning, and records the node's new process.
+func (r *Reader) restartNode(run process) {
+	if r.bookmark.process != (process{}) {
 		r.client.logf("Redis at %s has restarted or been replaced; rescanning its keys", r.nodes[0].Options().Addr)
 	}
 	r.resetScan(run)
 }
 
-// resetScan moves the bookmark to the start of a node. run is its run_id, or empty if that is not yet known.
-func (r *Reader) resetScan(run string) {
-	r.bookmark.RunID = run
+// resetScan moves the bookmark to the start of a node. run is its process, or zero if that is not yet known.
+func (r *Reader) resetScan(run process) {
+	r.bookmark.process = run
 	r.bookmark.Cursor = 0
 	r.bookmark.Key = ""
 	r.bookmark.MemberCursor = 0
@@ -240,34 +263,20 @@ func (r *Reader) resetScan(run string) {
 // finishNode marks the current Redis node as fully scanned. If the node restarted during the scan,
 // which invalidates cursors, finishNode starts the node's scan again instead.
 func (r *Reader) finishNode(ctx context.Context) error {
-	var info *redis.StringCmd
-	err := r.client.pipeline(ctx, r.nodes[0], func(pipe redis.Pipeliner) { info = pipe.Info(ctx, "server") })
-	if err == nil {
-		err = info.Err()
-	}
+	run, err := r.client.observe(ctx, r.nodes[0], func(redis.Pipeliner) {})
 	if err != nil {
 		return r.handleNodeError(ctx, err)
 	}
-
-	if run := runID(info); run != r.bookmark.RunID {
+	if !r.bookmark.isSame(run) {
 		r.restartNode(run)
 		return nil
 	}
 
-	r.bookmark.Done = append(slices.Clone(r.bookmark.Done), r.bookmark.RunID)
-	r.resetScan("")
+	r.bookmark.Done = append(slices.Clone(r.bookmark.Done), r.bookmark.Node)
+	r.resetScan(process{})
 	r.nodes = r.nodes[1:]
+	r.isIdentified = false
 	return nil
-}
-
-// runID extracts run_id, which changes at every restart, from an INFO reply.
-func runID(info *redis.StringCmd) string {
-	for line := range strings.Lines(info.Val()) {
-		if id, found := strings.CutPrefix(line, "run_id:"); found {
-			return strings.TrimSpace(id)
-		}
-	}
-	return ""
 }
 
 // match returns the scan state for key, or nil if the key should be skipped.
@@ -297,22 +306,20 @@ func (r *Reader) match(key string) *keyScan {
 	return best
 }
 
-// scan reads a page of keys and the node's run_id in one pipeline, so both come from the same Redis process.
-func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, run string, cursor uint64, err error) {
+// scan reads a page of keys, and identifies the process that has returned it.
+func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, run process, cursor uint64, err error) {
 	var scan *redis.ScanCmd
-	var info *redis.StringCmd
 	match := ""
 	if r.only != nil {
 		match = r.only.glob()
 	}
-	err = r.client.pipeline(ctx, node, func(pipe redis.Pipeliner) {
-		info = pipe.Info(ctx, "server")
+	run, err = r.client.observe(ctx, node, func(pipe redis.Pipeliner) {
 		scan = pipe.Scan(ctx, r.bookmark.Cursor, match, keysPerScan)
 	})
 	if err == nil {
 		keys, cursor, err = scan.Result()
 	}
-	return keys, runID(info), cursor, err
+	return keys, run, cursor, err
 }
 
 // handleNodeError starts a new pass over all nodes if a cluster node stays down, because a replica
@@ -334,6 +341,7 @@ func (r *Reader) startRound(ctx context.Context, only slotMap) error {
 	r.bookmark = Bookmark{Only: only, Slots: slots, Round: r.bookmark.Round + 1}
 	r.started = true
 	r.nodes = nil
+	r.isIdentified = false
 	r.lastPage = false
 	return nil
 }
@@ -348,7 +356,7 @@ func (r *Reader) finishRound(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	moved := r.bookmark.Slots.changed(now)
+	moved := r.bookmark.Slots.missed(now, r.bookmark.Done)
 	if r.bookmark.Slots == nil || len(moved) == 0 {
 		return io.EOF
 	}

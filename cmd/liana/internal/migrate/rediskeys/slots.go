@@ -80,12 +80,11 @@ func (c *Client) readSlots(ctx context.Context) (slotMap, error) {
 	var owners [slotCount]string
 	var migrating []int
 	for _, node := range nodes {
-		var text string
-		err := c.withRetry(ctx, func() (err error) { text, err = node.ClusterNodes(ctx).Result(); return err })
+		id, slots, err := c.describeNode(ctx, node)
 		if err != nil {
-			return nil, fmt.Errorf("reading the Redis cluster's slot map: %w", err)
+			return nil, err
 		}
-		migrating = append(migrating, parseOwnSlots(text, &owners)...)
+		migrating = append(migrating, parseSlots(id, slots, &owners)...)
 	}
 
 	for _, slot := range migrating {
@@ -94,32 +93,49 @@ func (c *Client) readSlots(ctx context.Context) (slotMap, error) {
 	return newSlotMap(&owners), nil
 }
 
-// migratingMark is appended to the owner ID of a migrating slot, so that slotMap.changed treats the
+// migratingMark is appended to the owner ID of a migrating slot, so that slotMap.missed treats the
 // slot as moved.
 const migratingMark = "*"
 
-// parseOwnSlots parses the "myself" line of a CLUSTER NODES reply, in which a Redis node lists its own
-// slots. It records those slots in owners, and returns the slots that are migrating to or from the node.
-func parseOwnSlots(clusterNodes string, owners *[slotCount]string) (migrating []int) {
-	for line := range strings.Lines(clusterNodes) {
-		f := strings.Fields(line)
-		if len(f) < 8 || !strings.Contains(f[2], "myself") {
+// describeNode returns the ID and the slots that a node of a cluster lists for itself in CLUSTER NODES. The ID of a
+// standalone server is empty.
+func (c *Client) describeNode(ctx context.Context, node *redis.Client) (id string, slots []string, _ error) {
+	if c.cluster == nil {
+		return "", nil, nil
+	}
+
+	var text string
+	err := c.withRetry(ctx, func() (err error) { text, err = node.ClusterNodes(ctx).Result(); return err })
+	if err != nil {
+		return "", nil, fmt.Errorf("reading the Redis cluster's slot map: %w", err)
+	}
+
+	for line := range strings.Lines(text) {
+		if f := strings.Fields(line); len(f) >= 8 && strings.Contains(f[2], "myself") {
+			return f[0], f[8:], nil
+		}
+	}
+	return "", nil, fmt.Errorf("%s does not list itself in CLUSTER NODES; "+
+		"give the address of a node instead of a proxy", node.Options().Addr)
+}
+
+// parseSlots records a node's slots in owners, and returns those that are migrating to or from the node.
+func parseSlots(id string, slots []string, owners *[slotCount]string) (migrating []int) {
+	for _, word := range slots {
+		first, last := 0, 0
+		if _, err := fmt.Sscanf(word, "[%d-", &first); err == nil && first >= 0 && first < slotCount {
+			migrating = append(migrating, first)
 			continue
 		}
 
-		for _, word := range f[8:] {
-			first, last := 0, 0
-			if _, err := fmt.Sscanf(word, "[%d-", &first); err == nil && first >= 0 && first < slotCount {
-				migrating = append(migrating, first)
-				continue
-			}
-
-			if n, _ := fmt.Sscanf(word, "%d-%d", &first, &last); n == 1 {
-				last = first
-			}
-			for slot := max(first, 0); slot <= min(last, slotCount-1); slot++ {
-				owners[slot] = f[0]
-			}
+		switch n, _ := fmt.Sscanf(word, "%d-%d", &first, &last); n {
+		case 0: // If the word stands for slots, they remain without an owner, which is an error.
+			continue
+		case 1:
+			last = first
+		}
+		for slot := max(first, 0); slot <= min(last, slotCount-1); slot++ {
+			owners[slot] = id
 		}
 	}
 	return migrating
@@ -145,13 +161,13 @@ func (m slotMap) owner(slot int) string {
 	return m[i].Owner
 }
 
-// changed returns the slots whose keys may have moved to another node between the two maps. The
-// owner fields of the result are empty.
-func (m slotMap) changed(later slotMap) slotMap {
+// missed returns the slots whose keys a scan of some nodes between the two maps may have missed, because the slots
+// have moved or belong to another node. The owner fields of the result are empty.
+func (m slotMap) missed(later slotMap, scanned []string) slotMap {
 	var out slotMap
 	for slot := range slotCount {
 		before, after := m.owner(slot), later.owner(slot)
-		if before == after && !strings.HasSuffix(after, migratingMark) {
+		if before == after && slices.Contains(scanned, after) {
 			continue
 		}
 		if n := len(out); n > 0 && out[n-1].Last == slot-1 {

@@ -21,7 +21,11 @@ const (
 )
 
 // member is an element of a Redis collection. value is its sorted set score or hash field value, if any.
-type member struct{ name, value string }
+type member struct {
+	name, value string
+	// expireAt is the expiration time of a hash field that has its own, in microseconds since 1970.
+	expireAt int64
+}
 
 // keyScan is the progress of reading one Redis key in chunks. Its members field holds the latest chunk.
 type keyScan struct {
@@ -41,7 +45,7 @@ type keyScan struct {
 	err                error // an error for this key only, such as WRONGTYPE
 }
 
-// readChunks reads the next chunk of each key in one round trip.
+// readChunks reads the next chunk of each key. That takes one round trip, and another for any hashes.
 func (c *Client) readChunks(ctx context.Context, patterns []Pattern, values []*keyScan) error {
 	ttls := make([]*redis.DurationCmd, len(values))
 	replies := make([]redis.Cmder, len(values))
@@ -56,17 +60,18 @@ func (c *Client) readChunks(ctx context.Context, patterns []Pattern, values []*k
 	}
 
 	now := time.Now()
+	var hashes []*keyScan
 	for i, v := range values {
-		v.expireAt = 0
-		if ttl := ttls[i].Val(); ttl > 0 {
-			v.expireAt = now.Add(ttl).UnixMicro()
-		}
+		v.expireAt = expiryTime(now, ttls[i].Val())
 		v.parseReply(replies[i])
 		if err := v.addChunkOffset(&patterns[v.pattern]); err != nil {
 			return err
 		}
+		if patterns[v.pattern].Kind == Hash && len(v.members) > 0 {
+			hashes = append(hashes, v)
+		}
 	}
-	return nil
+	return c.readFieldTTLs(ctx, hashes)
 }
 
 // addChunkOffset makes firstBit an ID if the key is one chunk of a bitmap. A bit beyond the chunk size
@@ -165,7 +170,7 @@ func parseMembers(names []string, pairs bool) []member {
 		return out
 	}
 	for i := 0; i+1 < len(names); i += 2 {
-		out = append(out, member{names[i], names[i+1]})
+		out = append(out, member{name: names[i], value: names[i+1]})
 	}
 	return out
 }
@@ -205,6 +210,9 @@ func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]Cou
 			}
 		}
 	})
+	if err != nil {
+		return nil, err
+	}
 
 	out := make([]CounterValue, len(keys))
 	now := time.Now()
@@ -214,9 +222,7 @@ func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]Cou
 			out[i].Vanished = true
 			out[i].Err = nil
 		}
-		if ttl := ttls[i].Val(); ttl > 0 {
-			out[i].ExpireAt = now.Add(ttl).UnixMicro()
-		}
+		out[i].ExpireAt = expiryTime(now, ttls[i].Val())
 	}
-	return out, err
+	return out, nil
 }
