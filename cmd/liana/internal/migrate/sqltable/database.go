@@ -45,6 +45,8 @@ type Database struct {
 	dialect
 	// zone is the argument of Open.
 	zone *time.Location
+	// convertsText is true if PostgreSQL stores text in another encoding than UTF-8.
+	convertsText bool
 	// logf receives notices for the user, such as retries.
 	logf func(format string, args ...any)
 }
@@ -79,8 +81,9 @@ type dialect interface {
 	columnsQuery() string
 	// currentSchema returns an expression for the default schema.
 	currentSchema() string
-	// locationQuery selects (server, schema, is foreign) for a table. server is a text that identifies the server
-	// and the database at any address. The arguments are the schema, which is NULL for the default, and the name.
+	// locationQuery selects (server, schema, is foreign, is parent) for a table. server is a text that identifies the
+	// server and the database at any address. The arguments are the schema, which is NULL for the default, and the
+	// name.
 	locationQuery() string
 	// rowEstimateQuery selects the approximate number of rows in a table.
 	rowEstimateQuery() string
@@ -109,7 +112,7 @@ func Open(
 		d.db, err = openMySQL(address, password, d.Offset)
 	case "postgres", "postgresql":
 		d.dialect = postgresDialect{}
-		d.db, err = openPostgres(address, password, zone)
+		d.db, err = openPostgres(address, password)
 	default:
 		return nil, fmt.Errorf("want a URL that begins with mysql:// or postgres://, got %q", address.Scheme+"://")
 	}
@@ -120,7 +123,7 @@ func Open(
 
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	if err := d.db.PingContext(ctx); err != nil {
+	if err := d.checkSession(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("connecting to %s: %w", address.Host, err), d.db.Close())
 	}
 	return d, nil
@@ -148,6 +151,18 @@ type record = [][]byte
 
 // query is like queryAll, but it retries while the server is unavailable.
 func (d *Database) query(ctx context.Context, statement string, args ...any) (records []record, _ error) {
+	err := d.withRetry(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+		defer cancel()
+		return d.inSession(ctx, func(ctx context.Context, q querier) (err error) {
+			records, err = scanAll(ctx, q, statement, args...)
+			return err
+		})
+	})
+	return records, err
+}
+
+func (d *Database) withRetry(ctx context.Context, do func() error) error {
 	policy := cli.RetryPolicy{
 		Retryable: d.isTransient,
 		Timeout:   retryTimeout,
@@ -155,18 +170,18 @@ func (d *Database) query(ctx context.Context, statement string, args ...any) (re
 			d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)
 		},
 	}
-	err := policy.Do(ctx, func() (err error) {
-		records, err = queryAll(ctx, d.db, statement, args...)
-		return explainRowSecurity(err)
-	})
-	return records, err
+	return policy.Do(ctx, do)
 }
 
 // queryAll runs a statement, and returns all of its rows or an error.
-func queryAll(ctx context.Context, q querier, statement string, args ...any) (records []record, _ error) {
+func queryAll(ctx context.Context, q querier, statement string, args ...any) ([]record, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
+	return scanAll(ctx, q, statement, args...)
+}
 
+// scanAll is like queryAll, but has no time limit of its own.
+func scanAll(ctx context.Context, q querier, statement string, args ...any) (records []record, _ error) {
 	rows, err := q.QueryContext(ctx, statement, args...)
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ type Filter map[int]string
 
 // Count returns the number of distinct values of a column in the rows that match filter.
 func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, error) {
-	where, args, err := t.where(nil, filter)
+	where, args, err := t.whereOne(ctx, filter)
 	if err != nil {
 		return 0, err
 	}
@@ -36,7 +36,7 @@ func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, e
 
 // Distinct is like Count, but returns the distinct values themselves, as text. limit caps their number.
 func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit int) ([]string, error) {
-	where, args, err := t.where(nil, filter)
+	where, args, err := t.whereOne(ctx, filter)
 	if err != nil {
 		return nil, err
 	}
@@ -58,6 +58,15 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 	return values, nil
 }
 
+// whereOne is like where for a statement that has a single filter.
+func (t *Table) whereOne(ctx context.Context, filter Filter) (condition string, args []any, _ error) {
+	filters, err := t.encodable(ctx, filter)
+	if err != nil {
+		return "", nil, err
+	}
+	return t.where(nil, filters...)
+}
+
 // where returns an SQL condition for the rows that match any of the filters, or "" if no row can
 // match. It appends the condition's arguments to args.
 func (t *Table) where(args []any, filters ...Filter) (condition string, _ []any, _ error) {
@@ -77,13 +86,17 @@ nextFilter:
 
 			// Compare the column twice: the plain comparison can use an index, and the bytewise one is exact.
 			name := t.names[column]
-			for _, operand := range slices.Compact([]string{name, t.db.bytewise(name, t.types[column])}) {
+			var operands []string
+			operands, extended = t.bindValues(column, values, extended)
+			terms = append(terms, equalsAny(name, operands))
+
+			if exact := t.db.bytewise(name, t.types[column]); exact != name {
 				var placeholders []string
 				for _, value := range values {
 					extended = append(extended, value)
 					placeholders = append(placeholders, t.db.placeholder(len(extended)))
 				}
-				terms = append(terms, equalsAny(operand, placeholders))
+				terms = append(terms, equalsAny(exact, placeholders))
 			}
 		}
 

@@ -36,10 +36,18 @@ func (t *Table) chooseKey(ctx context.Context, names []string) (err error) {
 	return nil
 }
 
+// uniqueKeys returns the result of dialect.uniqueKeysQuery for the keys that hold for all rows.
+func (t *Table) uniqueKeys(ctx context.Context) ([]record, error) {
+	if t.isParent {
+		return nil, nil
+	}
+	return t.db.query(ctx, t.db.uniqueKeysQuery(), t.schema, t.name)
+}
+
 // findKey selects the key to paginate by: the first unique key whose columns are NOT NULL and
 // support exact comparison. With any other key, pagination could skip rows.
 func (t *Table) findKey(ctx context.Context) error {
-	records, err := t.db.query(ctx, t.db.uniqueKeysQuery(), t.schema, t.name)
+	records, err := t.uniqueKeys(ctx)
 	if err != nil {
 		return err
 	}
@@ -47,7 +55,7 @@ func (t *Table) findKey(ctx context.Context) error {
 	unusable := make(map[string]bool)
 	for _, v := range records {
 		_, err := t.db.argument(string(v[2]), []byte("1"))
-		nullable := string(v[3]) == "1" || string(v[3]) == "true"
+		nullable := isTrue(v[3])
 		if nullable || len(v[1]) == 0 || errors.Is(err, errInexactType) {
 			unusable[string(v[0])] = true
 		}

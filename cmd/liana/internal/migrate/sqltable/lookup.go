@@ -210,24 +210,22 @@ func (t *Table) branch(kind lookupKind, filters []Filter, args []any) (statement
 // valuesBranch ignores Selection.Where, so that the server needs only the index.
 func (t *Table) valuesBranch(filters []Filter, args []any) (statement string, _ []any, _ error) {
 	column := slices.Collect(maps.Keys(filters[0]))[0]
-	var placeholders []string
+	var values []any
 	for _, filter := range filters {
-		values, err := t.lookupArguments(column, filter[column])
+		more, err := t.lookupArguments(column, filter[column])
 		if err != nil {
 			return "", nil, err
 		}
-		for _, value := range values {
-			args = append(args, value)
-			placeholders = append(placeholders, t.db.placeholder(len(args)))
-		}
+		values = append(values, more...)
 	}
-	if len(placeholders) == 0 {
+	if len(values) == 0 {
 		return "", args, nil
 	}
 
+	operands, args := t.bindValues(column, values, args)
 	name := t.names[column]
 	return fmt.Sprintf("DISTINCT %d, %s FROM %s WHERE %s", t.index,
-		t.db.bytewise(name, t.types[column]), t.qualifiedName(), equalsAny(name, placeholders)), args, nil
+		t.db.bytewise(name, t.types[column]), t.qualifiedName(), equalsAny(name, operands)), args, nil
 }
 
 // union combines the lookups in the tables of one database into few statements.
@@ -245,6 +243,14 @@ type union struct {
 
 // add appends a branch to the next statement. If the branch does not fit, add runs that statement first.
 func (u *union) add(ctx context.Context, t *Table, filters []Filter) error {
+	filters, err := t.encodable(ctx, filters...)
+	if err != nil {
+		return err
+	}
+	if len(filters) == 0 {
+		return nil
+	}
+
 	isFull := len(u.branches) == maxUnionBranches || u.filters+len(filters) > maxUnionFilters
 	// The server would convert or reject the values of columns that differ in their type or collation.
 	differs := u.first != nil && u.first.definition != t.definition

@@ -2,7 +2,6 @@ package sqltable
 
 import (
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"net"
@@ -16,6 +15,9 @@ import (
 
 // mysqlDialect supports MySQL and MariaDB.
 type mysqlDialect struct{}
+
+// noSelectLimit is the value of sql_select_limit that limits nothing.
+const noSelectLimit = "18446744073709551615"
 
 func openMySQL(address *url.URL, password, offset string) (*sql.DB, error) {
 	config := mysql.NewConfig()
@@ -49,9 +51,14 @@ func openMySQL(address *url.URL, password, offset string) (*sql.DB, error) {
 	}
 
 	// A server's default limit would silently shorten the results of lookups.
-	config.Params = map[string]string{"sql_select_limit": "18446744073709551615"}
+	config.Params = map[string]string{"sql_select_limit": noSelectLimit}
 	if offset != "" {
 		config.Params["time_zone"] = "'" + offset + "'"
+	}
+
+	// A server may override the character set of the handshake with one that lacks some characters.
+	if err := config.Apply(mysql.Charset("utf8mb4", "utf8mb4_general_ci")); err != nil {
+		return nil, err
 	}
 
 	connector, err := mysql.NewConnector(config)
@@ -67,7 +74,7 @@ func (mysqlDialect) currentSchema() string { return "DATABASE()" }
 
 func (mysqlDialect) locationQuery() string {
 	return `SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir, @@server_id /*!50700 , @@server_uuid */),
-			table_schema, FALSE
+			table_schema, FALSE, UPPER(engine) = 'MRG_MYISAM'
 		FROM information_schema.tables WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?`
 }
 
@@ -188,5 +195,5 @@ func (mysqlDialect) isDenied(err error) bool {
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.
 func (mysqlDialect) isTransient(err error) bool {
 	return hasErrorNumber(err, 1040, 1053, 1077, 1152, 1158, 1159, 1160, 1161, 1203, 1205, 1213, 1317, 1927, 3169) ||
-		errors.Is(err, driver.ErrBadConn) || errors.Is(err, mysql.ErrInvalidConn) || isConnectionError(err)
+		errors.Is(err, mysql.ErrInvalidConn) || isConnectionError(err)
 }

@@ -77,7 +77,7 @@ func (t *Table) mentions(column string) (found, byValue bool) {
 // and of columns that Selection.Where compares with given values. Rows that agree in the former are then different
 // kinds of things. A key with any other column, such as a time or a version, allows several versions of one thing.
 func (t *Table) IsUniqueBy(ctx context.Context, columns []int) (bool, error) {
-	records, err := t.db.query(ctx, t.db.uniqueKeysQuery(), t.schema, t.name)
+	records, err := t.uniqueKeys(ctx)
 	if err != nil {
 		return false, fmt.Errorf("listing the keys of table %s: %w", t.name, err)
 	}

@@ -2,6 +2,7 @@ package sqltable
 
 import (
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"io"
@@ -20,7 +21,7 @@ import (
 
 type postgresDialect struct{}
 
-func openPostgres(address *url.URL, password string, zone *time.Location) (*sql.DB, error) {
+func openPostgres(address *url.URL, password string) (*sql.DB, error) {
 	config, err := pgx.ParseConfig(address.String())
 	if err != nil {
 		return nil, err
@@ -32,13 +33,17 @@ func openPostgres(address *url.URL, password string, zone *time.Location) (*sql.
 		// Lookups are large statements that rarely repeat, so the server should not keep their plans.
 		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	}
-	config.RuntimeParams["default_transaction_read_only"] = "on"
-	// A query then fails if a policy would hide some rows from it.
-	config.RuntimeParams["row_security"] = "off"
-	if zone != nil {
-		config.RuntimeParams["TimeZone"] = postgresZone(zone.String())
-	}
+	config.RuntimeParams["client_encoding"] = "UTF8" // The default is the encoding of the database.
 	return stdlib.OpenDB(*config), nil
+}
+
+// postgresSettings returns the statements that prepare a transaction. zone may be nil.
+func postgresSettings(zone *time.Location) string {
+	settings := "SET LOCAL row_security = off" // A query then fails if a policy would hide some rows from it.
+	if zone != nil {
+		settings += "; SET LOCAL TimeZone = " + pgx.Identifier{postgresZone(zone.String())}.Sanitize()
+	}
+	return settings
 }
 
 // postgresZone returns the value of the setting TimeZone for a name or an offset such as +08:00. PostgreSQL reads
@@ -59,7 +64,7 @@ func (postgresDialect) currentSchema() string { return "current_schema()" }
 
 func (postgresDialect) locationQuery() string {
 	return `SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), current_database()),
-			n.nspname, c.relkind = 'f'
+			n.nspname, c.relkind = 'f', c.relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.oid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))`
 }
@@ -130,17 +135,17 @@ func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
 // equality byte by byte.
 func (postgresDialect) bytewise(column, _ string) string { return column }
 
-// uniqueKeysQuery selects nothing for a table from which others inherit, because its keys do not cover their rows.
+// uniqueKeysQuery does not trust attnotnull alone. Version 18 also sets it for a constraint that is NOT VALID, which
+// old rows need not satisfy.
 func (postgresDialect) uniqueKeysQuery() string {
 	return `SELECT i.indexrelid::regclass::text, coalesce(a.attname, ''), coalesce(format_type(a.atttypid, NULL), ''),
-		NOT coalesce(a.attnotnull, false)
+		NOT coalesce(a.attnotnull, false) OR EXISTS (SELECT FROM pg_constraint n
+			WHERE n.conrelid = i.indrelid AND n.contype = 'n' AND NOT n.convalidated AND k.number = ANY (n.conkey))
 		FROM pg_index i
 		CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY k(number, place)
 		LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.number
 		WHERE i.indrelid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))
 			AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND k.place <= i.indnkeyatts
-			AND NOT EXISTS (SELECT FROM pg_inherits h JOIN pg_class c ON c.oid = h.inhparent
-				WHERE h.inhparent = i.indrelid AND c.relkind = 'r')
 		ORDER BY NOT i.indisprimary, 1, k.place`
 }
 
@@ -188,5 +193,5 @@ func isConnectionError(err error) bool {
 	var network *net.OpError
 	var connect *pgconn.ConnectError
 	return errors.As(err, &network) || errors.As(err, &connect) || errors.Is(err, io.EOF) ||
-		errors.Is(err, io.ErrUnexpectedEOF)
+		errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, driver.ErrBadConn)
 }

@@ -166,8 +166,13 @@ func (s *Set) Page(ctx context.Context, after Position, limit int) ([]Row, error
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", t.db.Address, err)
 		}
+
 		rows = append(rows, page...)
-		after = Position{Table: after.Table + 1}
+		if len(page) > 0 {
+			after = page[len(page)-1].Position
+		} else {
+			after = Position{Table: after.Table + 1}
+		}
 	}
 	return rows, nil
 }

@@ -66,6 +66,9 @@ type Table struct {
 	index int
 	// server identifies the server and the database at any of its addresses.
 	server, schema, name string
+	// isParent is true if the table also returns the rows of others, by inheritance or with the engine MERGE. Its
+	// keys do not hold for all of those rows together.
+	isParent bool
 	// condition is Selection.Where.
 	condition string
 	// These are the quoted names, plain names and types of the key columns.
@@ -84,6 +87,8 @@ type Table struct {
 	definition string
 	// ignoresCase says for each requested column whether it treats different texts as equal.
 	ignoresCase []bool
+	// collations holds the collation of each requested column, or "".
+	collations []string
 	// ids holds the conversion of each requested column.
 	ids []binaryIDs
 	// Zoneless lists the time columns whose type has no time zone.
@@ -125,16 +130,24 @@ func (t *Table) locate(ctx context.Context) error {
 		return err
 	}
 
-	for _, values := range records {
-		if string(values[2]) == "true" {
-			return errors.New("the server of a foreign table could hide rows with row-level security; " +
-				"give the URL of that server instead")
-		}
-		t.server = string(values[0])
-		t.schema = string(values[1])
+	if len(records) == 0 {
+		return errors.New("the server's catalog does not list the table, so its keys and types are unknown; " +
+			"give the address of the server itself instead of a proxy")
 	}
+
+	values := records[0]
+	if isTrue(values[2]) {
+		return errors.New("the server of a foreign table could hide rows with row-level security; " +
+			"give the URL of that server instead")
+	}
+	t.server = string(values[0])
+	t.schema = string(values[1])
+	t.isParent = isTrue(values[3])
 	return nil
 }
+
+// isTrue reports whether a value is the true of either server.
+func isTrue(value []byte) bool { return string(value) == "1" || string(value) == "true" }
 
 func (t *Table) readDefinition(ctx context.Context) error {
 	records, err := t.db.query(ctx, t.db.columnsQuery(), t.schema, t.name)
@@ -143,16 +156,22 @@ func (t *Table) readDefinition(ctx context.Context) error {
 	}
 
 	t.ignoresCase = make([]bool, len(t.columns))
+	t.collations = make([]string, len(t.columns))
 	t.ids = make([]binaryIDs, len(t.columns))
 	t.definition = fmt.Sprintf("%q %q %q %q", t.key, t.keyTypes, t.types, records)
 	for _, values := range records {
 		name, sqlType := string(values[0]), string(values[1])
 		for i, column := range t.columns {
-			if !strings.EqualFold(column.Name, name) || !column.IsID {
+			if !strings.EqualFold(column.Name, name) {
 				continue
 			}
 
-			t.ignoresCase[i] = string(values[3]) == "1" || string(values[3]) == "true"
+			t.collations[i] = string(values[2])
+			if !column.IsID {
+				continue
+			}
+
+			t.ignoresCase[i] = isTrue(values[3])
 			t.ids[i] = newBinaryIDs(column.Format, sqlType)
 			if column.Format != t.ids[i].format {
 				return fmt.Errorf("the format %s needs a binary column of at least %d bytes, but %s has the type %s; "+
@@ -250,7 +269,7 @@ func (t *Table) describeColumns(ctx context.Context, names []string) (quoted, ty
 
 	columns, err := t.columnTypes(ctx, strings.Join(quoted, ", "))
 	if err != nil {
-		return nil, nil, explainRowSecurity(err)
+		return nil, nil, err
 	}
 	for _, column := range columns {
 		types = append(types, column.DatabaseTypeName())
@@ -259,14 +278,17 @@ func (t *Table) describeColumns(ctx context.Context, names []string) (quoted, ty
 }
 
 // columnTypes describes the columns of a SELECT list without reading a row.
-func (t *Table) columnTypes(ctx context.Context, list string) ([]*sql.ColumnType, error) {
-	rows, err := t.db.db.QueryContext(ctx, "SELECT "+list+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
-	if err != nil {
-		return nil, err
-	}
+func (t *Table) columnTypes(ctx context.Context, list string) (columns []*sql.ColumnType, _ error) {
+	err := t.db.inSession(ctx, func(ctx context.Context, q querier) error {
+		rows, err := q.QueryContext(ctx, "SELECT "+list+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
+		if err != nil {
+			return err
+		}
 
-	columns, err := rows.ColumnTypes()
-	return columns, errors.Join(err, rows.Close())
+		columns, err = rows.ColumnTypes()
+		return errors.Join(err, rows.Close())
+	})
+	return columns, err
 }
 
 // columnNames returns the names of the requested columns, without quotes.
@@ -296,9 +318,9 @@ func (t *Table) findColumns(ctx context.Context) (err error) {
 	return nil
 }
 
-// Page returns up to limit rows after a key, or from the start if after is nil. A short page marks
-// the end of the table. Page fails instead of skipping rows if Selection.KeyColumns turn out to be
-// NULL or not unique.
+// Page returns up to limit rows after a key, or from the start if after is nil. Only an empty page
+// marks the end of the table, because a proxy may limit the rows of a result. Page fails instead of skipping rows if
+// Selection.KeyColumns turn out to be NULL or not unique.
 func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 	condition := ""
 	args := []any(nil)

@@ -136,6 +136,9 @@ func (d *Database) checkStateTable(ctx context.Context) error {
 		if d.isDenied(err) {
 			return errStateTable(err)
 		}
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func (w *Writer) tableNamed(name string) (*Table, error) {
 	return t, nil
 }
 
-// route returns the table of each ID that the ID column can hold. The first server evaluates the rule, so an ID
+// route returns the table of each ID that may have a row. The first server evaluates the rule, so an ID
 // costs the same for any number of tables.
 func (w *Writer) route(ctx context.Context, ids []string) (map[string]*Table, error) {
 	first := w.set.Tables[0]
@@ -63,7 +63,7 @@ func (w *Writer) route(ctx context.Context, ids []string) (map[string]*Table, er
 		return tables, nil
 	}
 
-	value := "CONCAT(?)"
+	value := first.inCharset(0, "CONCAT(?)")
 	if first.hasIntegerID() {
 		value = "CAST(? AS UNSIGNED)"
 	}
@@ -79,7 +79,8 @@ func (w *Writer) route(ctx context.Context, ids []string) (map[string]*Table, er
 			}
 		}
 
-		statement := "SELECT liana_index, " + w.rule() + " FROM (" + strings.Join(rows, " UNION ALL ") + ") liana_ids"
+		statement := fmt.Sprintf("SELECT liana_index, %s, %s FROM (%s) liana_ids",
+			w.rule(), first.db.bytewise(first.names[0], first.types[0]), strings.Join(rows, " UNION ALL "))
 		records, err := first.db.query(ctx, statement, args...)
 		if err != nil {
 			return nil, fmt.Errorf("applying --shard-rule to the column %s: %w", first.names[0], err)
@@ -87,6 +88,9 @@ func (w *Writer) route(ctx context.Context, ids []string) (map[string]*Table, er
 
 		for _, values := range records {
 			i, err := strconv.Atoi(string(values[0]))
+			if err == nil && first.collations[0] != "" && string(values[2]) != part[i] {
+				continue // The column's character set lacks a character of the ID.
+			}
 			if err == nil {
 				tables[part[i]], err = w.tableNamed(string(values[1]))
 			}
@@ -175,6 +179,9 @@ func (w *Writer) scanTable(ctx context.Context, t *Table, fn func(context.Contex
 		if err != nil {
 			return err
 		}
+		if len(rows) == 0 {
+			return nil
+		}
 
 		for i, row := range rows {
 			if w.ShardRule != "" && w.byName[string(row.Values[width])] != t {
@@ -184,10 +191,6 @@ func (w *Writer) scanTable(ctx context.Context, t *Table, fn func(context.Contex
 		}
 		if err := fn(ctx, rows); err != nil {
 			return err
-		}
-
-		if len(rows) < scanRows {
-			return nil
 		}
 		after = rows[len(rows)-1].Key
 	}
