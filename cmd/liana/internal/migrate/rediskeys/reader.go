@@ -57,7 +57,9 @@ type Reader struct {
 	client   *Client
 	patterns []Pattern
 	// only, if non-nil, is the one element of patterns whose keys are read.
-	only     *Pattern
+	only *Pattern
+	// list, if non-nil, receives every key of the servers.
+	list     func(key string)
 	bookmark Bookmark
 	started  bool
 	// nodes holds the nodes that remain in this round. isIdentified is true if bookmark.Node is the ID of the first.
@@ -212,6 +214,9 @@ func (r *Reader) readPage(ctx context.Context) error {
 
 	r.page = r.page[:0]
 	for _, key := range keys {
+		if r.list != nil && r.bookmark.Only == nil {
+			r.list(key)
+		}
 		if v := r.match(key); v != nil {
 			r.page = append(r.page, v)
 		}
