@@ -89,6 +89,7 @@ type Info struct {
 // LiveSource is a Source that supports point lookups, so that it can be verified while it changes.
 type LiveSource interface {
 	Source
+	CountedSource
 	// RequirePrimary returns an error if a lookup could miss a current row, because a server is a replica
 	// or the source has gained a table.
 	RequirePrimary(ctx context.Context) error
