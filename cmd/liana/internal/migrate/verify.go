@@ -50,6 +50,10 @@ all of them are compared.
 space: 34 bytes plus the IDs and attributes per edge and side. Times are compared if the source has
 them, and properties, labels and expiry if they are mapped. A row that has expired is not missing.
 
+--full also has the source count its rows, or its keys in Redis, and so does a comparison of
+counters. The comparison fails if it has read fewer. While the source changes, it tolerates a
+shortfall of 1%, or of 100 rows.
+
 Both sides may be written during the comparison. Each difference is rechecked three times, and
 is reported only if it persists.
 

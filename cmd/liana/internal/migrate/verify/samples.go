@@ -23,11 +23,7 @@ const MaxNeighbors = 100_000
 // compareSamples checks all counters of the source against Liana, and a sample of its edges.
 func (v *verifier) compareSamples(ctx context.Context) error {
 	if v.source.Info().HasCounters {
-		rows, err := v.source.Rows(ctx, nil, pageRows)
-		if err != nil {
-			return err
-		}
-		if err := v.readSource(ctx, rows, func(edgeRecord, *lianav1.Mutation) error { return nil }); err != nil {
+		if err := v.scanSource(ctx, func(edgeRecord, *lianav1.Mutation) error { return nil }); err != nil {
 			return err
 		}
 	}

@@ -197,11 +197,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 		return err
 	}
 
-	rows, err := v.source.Rows(ctx, nil, pageRows)
-	if err != nil {
-		return err
-	}
-	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
+	err := v.scanSource(ctx, func(f edgeRecord, _ *lianav1.Mutation) error {
 		v.tallies[f.typeIndex].addSource(f.edgeID)
 		return join.add(sourceSide, f)
 	})
