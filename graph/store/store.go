@@ -159,6 +159,7 @@ func assemble(cfg *Config) *Store {
 		MaxStaleness:     cfg.MaxStaleness,
 		Logger:           cfg.Logger,
 	})
+	replicas.Activity().Start(cfg.Now)
 
 	barrier := new(replica.Barrier)
 	transport := replica.NewTransport(replicas, barrier, cfg.Remote, cfg.Admit)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -16,6 +17,11 @@ type Activity struct {
 	hot     [hotBuckets]hotBucket
 	longest longestLists
 	deleted atomic.Uint64 // bytes deleted from lists
+
+	// These times are cluster times in Unix microseconds. They stay 0 without Start.
+	now         func() time.Time
+	lastTake    atomic.Int64 // of TakeHotKeys
+	oldestWrite atomic.Int64 // the commit time from which writes count as load
 
 	jobsMu sync.Mutex
 	jobs   []graph.FinishedJob
@@ -38,9 +44,18 @@ func (a *Activity) AddSampledRead(s graph.Slot, key graph.HotKey, n uint64) {
 	}
 }
 
-// AddWrite counts a change of a key in a slot.
-func (a *Activity) AddWrite(s graph.Slot, key graph.HotKey) {
-	if isSampled(s, a.slots[s].writes.Add(1)) {
+// Start makes AddWrite ignore old changes, which a replica applies when it replays its log or catches up. Those are
+// the changes from before Start, and later from before the second to last call of TakeHotKeys. now returns the cluster
+// time. Call Start before any other method.
+func (a *Activity) Start(now func() time.Time) {
+	a.now = now
+	a.lastTake.Store(now().UnixMicro())
+	a.oldestWrite.Store(a.lastTake.Load())
+}
+
+// AddWrite counts a change of a key in a slot. commitTime is in Unix microseconds.
+func (a *Activity) AddWrite(s graph.Slot, key graph.HotKey, commitTime int64) {
+	if isSampled(s, a.slots[s].writes.Add(1)) && commitTime >= a.oldestWrite.Load() {
 		a.hot[s%hotBuckets].add(s, key, 0, SampleInterval)
 	}
 }

@@ -56,6 +56,10 @@ func (b *hotBucket) add(s graph.Slot, key graph.HotKey, reads, writes uint64) {
 
 // TakeHotKeys returns the frequently accessed keys since the previous call, in no particular order.
 func (a *Activity) TakeHotKeys() (hot []graph.HotKeyLoad) {
+	if a.now != nil {
+		a.oldestWrite.Store(a.lastTake.Swap(a.now().UnixMicro()))
+	}
+
 	for i := range a.hot {
 		b := &a.hot[i]
 		b.mu.Lock()

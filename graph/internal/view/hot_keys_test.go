@@ -15,7 +15,7 @@ func TestHotKeysAreFoundAmongColdOnes(t *testing.T) {
 		// The two keys alternate in one slot, so sampling at a fixed interval would miss one of them.
 		a.AddRead(5, vertex)
 		a.AddRead(5, counter)
-		a.AddWrite(5, vertex)
+		a.AddWrite(5, vertex, 0)
 		a.AddRead(6, graph.HotKey{})
 		for j := range uint64(50) {
 			if cold := (graph.Vertex{Type: 2, ID: 50*i + j}); graph.SlotOf(cold) != 5 {
