@@ -13,6 +13,11 @@ import (
 // since the previous call.
 func (r *Reader) TakeHotKeys() []graph.HotKeyLoad { return r.replicas.Activity().TakeHotKeys() }
 
+// AddCachedReads counts n reads of a vertex that a cache has served, so that TakeHotKeys includes them.
+func (r *Reader) AddCachedReads(key graph.HotKey, n uint64) {
+	r.replicas.Activity().AddSampledRead(graph.SlotOf(key.Vertex), key, n)
+}
+
 // TakeFinishedJobs returns the jobs that have finished on this node since the previous call.
 func (r *Reader) TakeFinishedJobs() []graph.FinishedJob {
 	return r.replicas.Activity().TakeFinishedJobs()

@@ -109,6 +109,7 @@ func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalC
 	c, a := n.cache, &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
 	a.Follower = cache.NewLogFollower(a.Storage, n.followerBytes())
+	c.reader = a.Storage // Unlike the router, it tells a tiers.HitSample about the misses.
 	poller := cache.NewPoller(n.cfg.Cache.Staleness)
 	poller.UseFollower(a.Follower)
 
@@ -135,6 +136,7 @@ func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalC
 	}
 	c.reader = &copiedBackend{
 		DataBackend: c.reader,
+		addHits:     n.graph.AddCachedReads,
 		router:      n.router,
 		copies:      a.Copies,
 		usesRedis:   client != nil,
@@ -192,7 +194,10 @@ func (n *instance) startRedisReader(ctx context.Context, poller *cache.Poller, h
 	a.Memory = cache.NewMemoryTier(a.Copies, hotKeys, int(n.memory.ReadCache)-n.followerBytes())
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
-	n.cache.reader = tiers.NewReader(n.router, a.Reader)
+
+	reader := tiers.NewReader(n.router, a.Reader)
+	reader.OnPageHit = n.graph.AddCachedReads
+	n.cache.reader = reader
 
 	n.cache.workers.Go(func() {
 		a.Auditor.Run(ctx, func(k cache.Key, err error) { n.discardWrongEntry(ctx, k, err) })
@@ -221,6 +226,7 @@ type copiedBackend struct {
 	server.DataBackend
 	router    *router.Router
 	copies    *countcopy.Copies
+	addHits   tiers.HitFunc
 	usesRedis bool
 	staleness time.Duration // of the copies and of the tiers behind them
 }
@@ -239,7 +245,13 @@ func (b *copiedBackend) Lookup(
 	if !needsCopies || b.router.IsStandby() {
 		return b.DataBackend.Lookup(ctx, ro, qs, w, results)
 	}
-	return b.copies.Lookup(ctx, b.DataBackend, ro, qs, w, results)
+
+	ctx, hits := tiers.SampleHits(ctx, qs)
+	token, err := b.copies.Lookup(ctx, b.DataBackend, ro, qs, w, results)
+	if err == nil {
+		hits.Report(b.addHits)
+	}
+	return token, err
 }
 
 // close stops the workers and disconnects from Redis. Reads that are still running miss the cache.

@@ -14,6 +14,9 @@ import (
 // that select no label.
 func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	if page, ok := r.cachedPage(ctx, ro, q); ok {
+		if r.OnPageHit != nil && isSampled() {
+			r.OnPageHit(graph.HotKey{Vertex: q.List.Vertex}, hitSampleInterval)
+		}
 		return page, nil
 	}
 	return r.Router.ListEdges(ctx, ro, q)

@@ -13,6 +13,9 @@ import (
 type Reader struct {
 	*router.Router
 	cache *cache.Reader
+
+	// OnPageHit, if non-nil, receives a sample of the pages that the cache serves. For lookups, see SampleHits.
+	OnPageHit HitFunc
 }
 
 // NewReader returns a Reader. The cache reader c must load its misses through the given router.
@@ -33,6 +36,7 @@ func (r *Reader) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
 	if r.bypassesCache(ro) {
+		dropMisses(ctx, qs)
 		return r.Router.Lookup(ctx, ro, qs, w, results)
 	}
 	return r.cache.Lookup(ctx, ro, qs, w, results)

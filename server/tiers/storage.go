@@ -21,6 +21,14 @@ func NewStorage(router *router.Router) *Storage { return &Storage{router} }
 // SlotOf implements cache.Storage.
 func (*Storage) SlotOf(v graph.Vertex) graph.Slot { return graph.SlotOf(v) }
 
+// Lookup implements cache.Storage. The tiers pass it the rows that they cannot serve.
+func (s *Storage) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
+	dropMisses(ctx, qs)
+	return s.Router.Lookup(ctx, ro, qs, w, results)
+}
+
 // Poll implements cache.Leaders.
 func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	if s.IsStandby() {
