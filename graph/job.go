@@ -165,6 +165,7 @@ type FinishedJob struct {
 	StartTime int64 // Unix microseconds
 	Edges     uint64
 	Caller    string // see JobRequest
+	Cleared   Clear  // set only for JobClearEdges
 }
 
 // ValidateJobRequests validates the argument of VertexJobs. All requests must have the same operation.

@@ -43,6 +43,11 @@ func TestFinishedJobsAreListed(t *testing.T) {
 	if job.GetEdges() != 1 || job.GetStartTime() == 0 || job.GetEndTime() < job.GetStartTime() {
 		t.Errorf("got %v, want one edge, a start time and an end time", job)
 	}
+	n.add(t, userOf("cy"), "like", noteOf("b"))
+	checked(n.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: userOf("cy"), Type: "like"}))(t)
+	if got := waitForJob("clear edges: cy").GetDescription(); got != "outgoing like" {
+		t.Errorf("the cleared list is %q, want outgoing like", got)
+	}
 	const wrote = "edges:\n  - {name: wrote, from: user, to: note}"
 	putSchema("edges:", wrote)
 	n.add(t, userOf("bob"), "wrote", noteOf("a"))

@@ -538,6 +538,7 @@ func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
 		jr.logEnd(v, mark)
 		finished := graph.FinishedJob{
 			Kind:      graph.JobClearEdges,
+			Cleared:   mark.Clear,
 			Vertex:    v,
 			StartTime: mark.StartTime,
 			Edges:     mark.Done,

@@ -92,6 +92,12 @@ func (la *localActivity) ListFinishedJobs(
 			}
 			job.Vertex = enc.vertex(j.Vertex)
 		}
+		if def, ok := enc.EdgeTypeByID(j.Cleared.Type); ok && j.Kind == graph.JobClearEdges {
+			job.Description = "outgoing " + def.Name
+			if j.Cleared.Dir == graph.In {
+				job.Description = "incoming " + def.Name
+			}
+		}
 		jobs = append(jobs, job)
 	}
 
