@@ -115,6 +115,9 @@ func (u *unaryCall) admit() error {
 	if u.policy.audited {
 		u.ctx = api.WithCaller(u.ctx, u.caller.String())
 	}
+	if u.caller.HasRateLimit() && u.ctx.Value(consolePageKey{}) != nil {
+		return u.caller.CheckActive()
+	}
 	return admitRequest(u.caller, u.req)
 }
 

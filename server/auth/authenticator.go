@@ -240,6 +240,12 @@ func (c *Caller) AdmitRequest() error {
 	return nil
 }
 
+// HasKey reports whether the caller has sent an API key. It need not if the cluster has none.
+func (c *Caller) HasKey() bool { return c.key.ID != "" }
+
+// HasRateLimit reports whether AdmitRequest limits the caller's requests.
+func (c *Caller) HasRateLimit() bool { return c.limiter != nil }
+
 // HasTypeRestriction reports whether the key is restricted to certain edge types.
 func (c *Caller) HasTypeRestriction() bool { return len(c.key.Grants) > 0 }
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,6 +21,8 @@ import (
 	"github.com/chromedp/chromedp"
 	"google.golang.org/grpc"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/web"
@@ -34,8 +37,8 @@ type browser struct {
 }
 
 // startBrowser starts Chromium. Any script error, console message or violation of the Content
-// Security Policy fails the test.
-func startBrowser(t *testing.T, baseURL string) *browser {
+// Security Policy fails the test, unless it contains one of the expected texts.
+func startBrowser(t *testing.T, baseURL string, expected ...string) *browser {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
@@ -57,7 +60,9 @@ func startBrowser(t *testing.T, baseURL string) *browser {
 		switch event.(type) {
 		case *runtime.EventExceptionThrown, *runtime.EventConsoleAPICalled, *log.EventEntryAdded:
 			text, _ := json.Marshal(event)
-			t.Errorf("unexpected browser message: %s", text)
+			if !slices.ContainsFunc(expected, func(s string) bool { return strings.Contains(string(text), s) }) {
+				t.Errorf("unexpected browser message: %s", text)
+			}
 		}
 	})
 	if err != nil {
@@ -131,7 +136,9 @@ func requireTestKey(r *http.Request) (capacity.Share, error) {
 func TestPagesInBrowser(t *testing.T) {
 	conn := new(switchableConn)
 	conn.current.Store(newFakeConn())
-	console := New(conn, func() bool { return true }, func(err error) { t.Error(err) })
+	console := New(Config{
+		Conn: conn, Admit: admitAll, HasCache: func() bool { return true }, LogError: func(err error) { t.Error(err) },
+	})
 	gateway, err := web.New(web.Config{
 		Conn: conn, Console: console.Handler(), IOTimeout: time.Minute,
 		Admit: requireTestKey, MaxBodyBytes: 1 << 20,
@@ -151,6 +158,8 @@ func TestPagesInBrowser(t *testing.T) {
 		checkLayout(b, "nodes-up", width, "light", "rgb(255, 255, 255)")
 	}
 	checkRefresh(b)
+	checkRefreshKeepsView(b, conn)
+	checkLongIDs(b, conn)
 	checkBarChart(b)
 	checkAPIReference(b)
 	checkNodeDown(b, conn)
@@ -191,8 +200,8 @@ func checkLayout(b *browser, scenario string, width int64, theme, background str
 	}{
 		{"cluster", "", "Overview", numCharts},
 		{"longest", "explore", "Explore", 0},
-		{"explore", "explore?vertex=note:7&list=like:in", "Explore", 5},
-		{"edge", "explore?src=user:42&type=reaction&dst=note:7", "Explore", 0},
+		{"explore", "explore?vertex=note:7&list=like:in", "note:7 liked_by · Explore", 5},
+		{"edge", "explore?src=user:42&type=reaction&dst=note:7", "user:42 reaction note:7 · Explore", 0},
 		{"jobs", "jobs", "Jobs", 0},
 		{"caches", "caches", "Caches", 0},
 		{"hot", "hot", "Hot vertices", 0},
@@ -228,12 +237,68 @@ func checkRefresh(b *browser) {
 	}
 }
 
+// checkRefreshKeepsView selects text, scrolls a table and hides a line. The next refresh must show an outage, and keep
+// the table and the chart as they were.
+func checkRefreshKeepsView(b *browser, conn *switchableConn) {
+	b.open("/console/")
+	eval[bool](b, `(() => {
+	  getSelection().selectAllChildren(document.querySelector("h1"));
+	  const css = [...document.styleSheets].at(-1);
+	  css.insertRule(".overview .scroll { max-height: 50px; }", css.cssRules.length);
+	  document.querySelector(".overview .scroll").scrollTop = 30;
+	  charts[0].plot.querySelectorAll(".u-series th")[2].click();
+	  return true;
+	})()`)
+
+	defer conn.current.Store(conn.current.Swap(newFakeConnWithNodesDown(1)))
+	got := eval[string](b, refreshScript+`.then(() => [
+	  document.querySelector("h1 .state").textContent, document.querySelector(".overview .scroll").scrollTop,
+	  ...charts[0].u.series.slice(1).map((s) => s.show),
+	].join(" "))`)
+	if want := "degraded 30 true false true"; got != want {
+		b.t.Errorf("got %q for the state, the scroll position and the lines, want %q", got, want)
+	}
+}
+
+// checkLongIDs checks that a phone shows the main number of each table beside an ID that is a URI.
+func checkLongIDs(b *browser, conn *switchableConn) {
+	f, v := newFakeConn(), &pb.Vertex{Type: "note", Id: "at://" + strings.Repeat("x", 150)}
+	f.respond(toolsv1.Activity_ListLongest_FullMethodName,
+		&toolsv1.ListLongestResponse{Lists: []*toolsv1.LongList{{Vertex: v, Type: "like", Count: 54321}}}, nil)
+	f.respond(pb.Graph_GetRanking_FullMethodName,
+		&pb.GetRankingResponse{Entries: []*pb.RankedVertex{{Vertex: v, Count: 54321}}}, nil)
+	f.respond(toolsv1.Activity_ListHotVertices_FullMethodName,
+		&toolsv1.ListHotVerticesResponse{HotVertices: []*toolsv1.HotVertex{{Vertex: v, Reads: 54321}}}, nil)
+	defer conn.current.Store(conn.current.Swap(f))
+
+	b.emulate(390, "light")
+	defer b.emulate(1280, "light")
+	for _, path := range []string{"", "explore", "explore?ranking=hot_notes", "hot"} {
+		b.open("/console/" + path)
+		right := eval[float64](b,
+			`[...document.querySelectorAll("td")].find((td) => td.textContent === "54,321").getBoundingClientRect().right`)
+		if right > 390 {
+			b.t.Errorf("/console/%s: the count ends at %.0f pixels, outside the screen", path, right)
+		}
+	}
+}
+
 // checkBarChart checks the dates that the script computes.
 func checkBarChart(b *browser) {
 	b.open("/console/explore?vertex=note:7")
 	got := eval[string](b, `charts[1].u.root.getAttribute("aria-label")`)
 	if want := "replies per day (UTC+08:00): Mar 29: 10; Mar 30: 26; Mar 31: 42 so far"; got != want {
 		b.t.Errorf("the second chart has the label %q, want %q", got, want)
+	}
+
+	for step, want := range map[time.Duration]string{
+		5 * time.Hour: "Jan 1, 00:00: 1; Jan 1, 05:00: 2 so far",
+		365 * day:     "Jan 1, 1970: 1; Jan 1, 1971: 2 so far",
+	} {
+		script := fmt.Sprintf(`barChart({ title: "t", start: 0, step: %d, values: [1, 2] }).description`, step/time.Second)
+		if got := eval[string](b, script); got != "t: "+want {
+			b.t.Errorf("bars of %v have the label %q, want %q", step, got, want)
+		}
 	}
 }
 

@@ -23,6 +23,7 @@ type cachesPage struct {
 	OpenBreakers float64 // Redis circuit breakers, summed over all nodes
 	Hot          []hotKeyRow
 	HotUnknown   bool
+	HotIsCut     bool
 	Unreachable  []string
 }
 
@@ -44,7 +45,7 @@ type hotKeyRow struct {
 }
 
 func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) {
-	waitHot := start(ctx, c.cache.ListHotKeys, &pb.ListHotKeysRequest{})
+	waitHot := start(ctx, c.cache.ListHotKeys, &pb.ListHotKeysRequest{Limit: maxHotRows})
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
 	stats, statsErr := c.cache.GetCacheStats(ctx, &pb.GetCacheStatsRequest{})
 	hot, hotErr := waitHot()
@@ -55,6 +56,7 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 	}
 
 	p := cachesPage{HotUnknown: hotErr != nil, Unreachable: nameNodes(cluster).ofAll(stats.GetUnreachableNodes())}
+	p.HotIsCut = len(hot.GetKeys()) == maxHotRows
 	for _, k := range hot.GetKeys() {
 		p.Hot = append(p.Hot, hotKeyRow{k, exploreLink(k.GetVertex())})
 	}

@@ -21,6 +21,7 @@ type clusterPage struct {
 	Load     []tile
 	Contents contents
 	Charts   []chart
+	Started  string // see historyStart
 	Nodes    []nodeRow
 	Names    nodeNames
 	Shards   []shardRow
@@ -86,10 +87,11 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 
 	nodes := nodeRows(cluster, activity)
 	p.Charts = buildCharts(nodes, names)
+	p.Started = historyStart(activity, historyMinutes)
 	p.Nodes = slices.DeleteFunc(nodes, func(n nodeRow) bool { return n.GetState() == "removed" })
 
 	for _, s := range cluster.GetShards() {
-		p.addShard(s, shardState(report, s))
+		p.addShard(s, report)
 	}
 
 	// A node on its own has no peers or quorum to report, and no placement of a single shard to show.
@@ -103,6 +105,24 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 		recoveryTiles(cluster.GetHealth()), standbyTiles(cluster.GetHealth()))
 	p.Load = loadTiles(p.Nodes)
 	return p, activityErr
+}
+
+// historyStart returns the time at which the longest-running node started, if that was in the given number of minutes.
+// It otherwise returns "", because that node has seen the whole period.
+func historyStart(activity *toolsv1.GetActivityResponse, minutes int) string {
+	var starts []int64
+	for _, n := range activity.GetNodes() {
+		starts = append(starts, n.GetStarted())
+	}
+	if len(starts) == 0 {
+		return ""
+	}
+
+	first := time.Unix(slices.Min(starts), 0)
+	if time.Since(first) > time.Duration(minutes)*time.Minute {
+		return ""
+	}
+	return first.UTC().Format(time.TimeOnly)
 }
 
 // nodeRows returns the members of the cluster, and the removed nodes that still appear in the charts.
@@ -189,25 +209,27 @@ func loadTiles(nodes []nodeRow) []tile {
 	return tiles
 }
 
-func (p *clusterPage) addShard(s *pb.ClusterShard, state string) {
-	row := shardRow{ClusterShard: s, State: state, Cells: make([]replicaCell, len(p.Nodes)), Color: -1}
+func (p *clusterPage) addShard(s *pb.ClusterShard, report health.Report) {
+	row := shardRow{ClusterShard: s, State: shardState(report, s), Cells: make([]replicaCell, len(p.Nodes)), Color: -1}
 	for i, n := range p.Nodes {
 		if n.GetId() == s.GetLeader() {
 			row.Color = n.Color
 		}
 		for _, r := range slices.Concat(s.GetReplicas(), s.GetReadReplicas()) {
 			if r.GetNode() == n.GetId() {
-				row.Cells[i] = describeReplica(s, r, n.GetReachable())
+				row.Cells[i] = describeReplica(s, r, n.GetReachable(), report)
 			}
 		}
 	}
 	p.Shards = append(p.Shards, row)
 }
 
-func describeReplica(s *pb.ClusterShard, r *pb.ClusterReplica, reachable bool) replicaCell {
+func describeReplica(s *pb.ClusterShard, r *pb.ClusterReplica, reachable bool, report health.Report) replicaCell {
 	switch {
 	case !reachable:
 		return replicaCell{Role: "unreachable", Tone: "bad"}
+	case r.GetFault() != "" && isOnlySlow(report, s, r.GetNode()):
+		return replicaCell{Role: "slow", Tone: "warn", Note: r.GetFault()}
 	case r.GetFault() != "":
 		return replicaCell{Role: "failed", Tone: "bad", Note: r.GetFault()}
 	case s.GetLeader() == "": // Only a leader reports the roles and the lag of the replicas.

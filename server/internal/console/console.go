@@ -7,6 +7,7 @@ import (
 	"html/template"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -30,8 +31,20 @@ type Console struct {
 	cluster  pb.ClusterClient
 	counters pb.CountersClient
 	graph    pb.GraphClient
-	hasCache func() bool
-	logError func(error)
+	cfg      Config
+}
+
+// Config configures a Console.
+type Config struct {
+	// Conn executes the RPCs that load the pages.
+	Conn grpc.ClientConnInterface
+	// Admit decides whether a request may load a page. It returns the name of the request's API key, even if that key
+	// is not allowed to. The name is empty without a valid key. The error must be a gRPC status.
+	Admit func(*http.Request) (key string, err error)
+	// HasCache reports whether the menu lists the page of the caches.
+	HasCache func() bool
+	// LogError is called if a template fails.
+	LogError func(error)
 }
 
 // page defines one console page.
@@ -43,9 +56,9 @@ type page struct {
 	load     func(context.Context, *http.Request) (any, error)
 }
 
-// New returns a Console that reads its data through conn. Its menu lists the page of the caches
-// only if hasCache returns true. It calls logError if a template fails.
-func New(conn grpc.ClientConnInterface, hasCache func() bool, logError func(error)) *Console {
+// New returns a Console.
+func New(cfg Config) *Console {
+	conn := cfg.Conn
 	return &Console{
 		admin:    pb.NewAdminClient(conn),
 		activity: toolsv1.NewActivityClient(conn),
@@ -53,16 +66,18 @@ func New(conn grpc.ClientConnInterface, hasCache func() bool, logError func(erro
 		cluster:  pb.NewClusterClient(conn),
 		counters: pb.NewCountersClient(conn),
 		graph:    pb.NewGraphClient(conn),
-		hasCache: hasCache,
-		logError: logError,
+		cfg:      cfg,
 	}
 }
 
-const cachesPath = "/console/caches"
+const (
+	frontPath  = "/console/"
+	cachesPath = "/console/caches"
+)
 
 func (c *Console) pages() []page {
 	return []page{
-		{"/console/", "Overview", 10, parseTemplate("cluster.html"), c.loadCluster},
+		{frontPath, "Overview", 10, parseTemplate("cluster.html"), c.loadCluster},
 		{"/console/explore", "Explore", 0, parseTemplate("explore.html"), c.loadExplore},
 		{"/console/jobs", "Jobs", 5, parseTemplate("jobs.html"), c.loadJobs},
 		{cachesPath, "Caches", 10, parseTemplate("caches.html"), c.loadCaches},
@@ -80,15 +95,19 @@ func (c *Console) Handler() http.Handler {
 	mux := http.NewServeMux()
 	pages := c.pages()
 	for _, p := range pages {
-		pattern := "GET " + p.Path
-		if p.Path == "/console/" {
-			pattern += "{$}"
+		if p.Path == frontPath {
+			mux.Handle("GET "+p.Path+"{$}", c.serve(p, pages))
+			continue
 		}
-		mux.Handle(pattern, c.serve(p, pages))
-	}
 
-	static, _ := fs.Sub(files, "static") // fails only for an invalid name
-	mux.Handle("GET /console/static/", http.StripPrefix("/console/static/", http.FileServerFS(static)))
+		mux.Handle("GET "+p.Path, c.serve(p, pages))
+		mux.HandleFunc("GET "+p.Path+"/{$}", func(w http.ResponseWriter, r *http.Request) {
+			to := url.URL{Path: p.Path, RawQuery: r.URL.RawQuery}
+			http.Redirect(w, r, to.String(), http.StatusMovedPermanently)
+		})
+	}
+	mux.Handle("GET "+changeKeyPath, c.serveChangeKey(pages))
+	mux.HandleFunc("GET /console/static/{name...}", serveStatic)
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -97,6 +116,16 @@ func (c *Console) Handler() http.Handler {
 		h.Set("Referrer-Policy", "no-referrer") // URLs contain vertex IDs
 		mux.ServeHTTP(w, r)
 	})
+}
+
+// serveStatic needs no API key, because the files hold no data, and the page that asks for a key uses them.
+func serveStatic(w http.ResponseWriter, r *http.Request) {
+	name := "static/" + r.PathValue("name")
+	if info, err := fs.Stat(files, name); err != nil || info.IsDir() {
+		http.NotFound(w, r)
+		return
+	}
+	http.ServeFileFS(w, r, files, name)
 }
 
 // contentSecurityPolicy forbids inline code and resources from other servers.
@@ -124,10 +153,24 @@ func start[Req, Resp any](
 // layoutData is the input of layout.html.
 type layoutData struct {
 	page
-	Pages []page
-	Error string // may be set with or without Data
-	Data  any
-	Now   time.Time
+	Pages  []page
+	Key    string // the name of the user's API key, if it is valid
+	SignIn string // the URL of the link to sign in again
+	Data   any
+
+	// render sets these fields.
+	Error       string // may be set with or without Data
+	NeedsKey    bool
+	IsForbidden bool
+	Now         time.Time
+}
+
+// Title returns the title of the document, which begins with what the page shows.
+func (v layoutData) Title() string {
+	if p, ok := v.Data.(explorePage); ok && p.Subject != "" {
+		return p.Subject + " · " + v.Name + " · Liana"
+	}
+	return v.Name + " · Liana"
 }
 
 func (c *Console) serve(p page, pages []page) http.Handler {
@@ -135,36 +178,56 @@ func (c *Console) serve(p page, pages []page) http.Handler {
 		ctx, cancel := context.WithTimeout(r.Context(), loadTimeout)
 		defer cancel()
 
-		v := layoutData{page: p, Pages: pages, Now: time.Now()}
-		if !c.hasCache() {
-			v.Pages = slices.DeleteFunc(slices.Clone(pages), func(p page) bool { return p.Path == cachesPath })
+		key, err := c.cfg.Admit(r)
+		v := layoutData{page: p, Pages: pages, Key: key, SignIn: r.URL.RequestURI()}
+		if err == nil {
+			v.Data, err = p.load(ctx, r)
 		}
-
-		code := http.StatusOK
-		var err error
-		if v.Data, err = p.load(ctx, r); err != nil {
-			v.Error, code = status.Convert(err).Message(), httpCode(status.Code(err))
-		}
-		if code == http.StatusServiceUnavailable {
-			v.Error = "The cluster could not provide the data for this page. Cause: " + v.Error
-		}
-
-		var body bytes.Buffer
-		if err := p.template.Execute(&body, v); err != nil {
-			c.logError(err)
-			http.Error(w, "failed to render the page; see the server log", http.StatusInternalServerError)
-			return
-		}
-
-		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		w.Header().Set("Cache-Control", "no-store")
-		w.WriteHeader(code)
-		_, _ = body.WriteTo(w) // fails only if the client has disconnected
+		c.render(w, r, v, err)
 	})
 }
 
+// render sends a page. err is the error that kept it from loading completely, if any.
+func (c *Console) render(w http.ResponseWriter, r *http.Request, v layoutData, err error) {
+	v.Now = time.Now()
+	if !c.cfg.HasCache() {
+		v.Pages = slices.DeleteFunc(slices.Clone(v.Pages), func(p page) bool { return p.Path == cachesPath })
+	}
+
+	code := httpCode(status.Code(err))
+	v.Error = errorText(err)
+	switch code {
+	case http.StatusServiceUnavailable:
+		v.Error = "The cluster could not provide the data for this page. Cause: " + v.Error
+	case http.StatusUnauthorized:
+		v.NeedsKey, v.Key, v.Data = true, "", nil
+		if r.Header.Get(refreshHeader) == "" {
+			w.Header().Set("WWW-Authenticate", Challenge)
+		}
+	case http.StatusForbidden:
+		v.IsForbidden, v.Data = true, nil
+	}
+
+	var body bytes.Buffer
+	if err := v.template.Execute(&body, v); err != nil {
+		c.cfg.LogError(err)
+		http.Error(w, "failed to render the page; see the server log", http.StatusInternalServerError)
+		return
+	}
+
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(code)
+	_, _ = body.WriteTo(w) // fails only if the client has disconnected
+}
+
+// errorText returns the message of an RPC's error, or "" if err is nil.
+func errorText(err error) string { return status.Convert(err).Message() }
+
 func httpCode(c codes.Code) int {
 	switch c {
+	case codes.OK:
+		return http.StatusOK
 	case codes.InvalidArgument, codes.OutOfRange, codes.FailedPrecondition:
 		return http.StatusBadRequest
 	case codes.NotFound:
@@ -173,6 +236,8 @@ func httpCode(c codes.Code) int {
 		return http.StatusUnauthorized
 	case codes.PermissionDenied:
 		return http.StatusForbidden
+	case codes.ResourceExhausted:
+		return http.StatusTooManyRequests
 	}
 	return http.StatusServiceUnavailable
 }

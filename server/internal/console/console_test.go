@@ -18,10 +18,17 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
+func admitAll(*http.Request) (string, error) { return "ops (1f)", nil }
+
 // get requests a page from a console backed by f.
 func get(t *testing.T, f *fakeConn, path string) (int, string, http.Header) {
 	t.Helper()
-	c := New(f, func() bool { return !f.noCache }, func(err error) { t.Errorf("%s: %v", path, err) })
+	c := New(Config{
+		Conn:     f,
+		Admit:    admitAll,
+		HasCache: func() bool { return !f.noCache },
+		LogError: func(err error) { t.Errorf("%s: %v", path, err) },
+	})
 	w := httptest.NewRecorder()
 	c.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 	return w.Code, w.Body.String(), w.Header()
@@ -47,7 +54,7 @@ var wantContent = map[string][]string{
 		">device<",
 	},
 	"/console/explore?src=user:43&type=like&dst=note:7": {"This edge does not exist"},
-	"/console/explore?key=%3Cimg%20src=x%FF":            {"Counter &lt;img src=x", "4,321", "2033-05-18 03:33:20"},
+	"/console/explore?key=%3Cimg%20src=x%FF":            {"Counter &#34;&lt;img src=x", "4,321", "2033-05-18 03:33:20"},
 	"/console/explore?key=missing":                      {"No counter has this key"},
 	"/console/explore?vertex=note:7&list=like:in": {
 		"B-tree", "height 1", "user:1007", "device", "page=second",
@@ -178,9 +185,9 @@ func TestPagesDuringOutage(t *testing.T) {
 		}, []string{">follower<", ">learner<"}},
 		{
 			"no quorum", newFakeConnWithNodesDown(2), "/console/jobs",
-			[]string{"unknown which jobs are running", "user:77", "<td>1, 3</td>"}, []string{"No background jobs"},
+			[]string{"unknown which jobs are running", "user:77", "<td>shards 1, 3</td>"}, []string{"No background jobs"},
 		},
-		{"partly finished backfill", newFakeConn(), "/console/jobs", nil, []string{"<td>1, 3</td>"}},
+		{"partly finished backfill", newFakeConn(), "/console/jobs", nil, []string{"<td>shards 1, 3</td>"}},
 		{"unconfirmed", unconfirmed, "/console/", []string{
 			tile("Shards without quorum", "unknown"), tile("Under-replicated shards", "unknown"),
 			"<dt>from_a_newer_version</dt><dd><p>details",

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -15,17 +16,16 @@ type contents struct {
 	EdgeCounts totals        // by edge type and destination type
 	MetricSums totals        // by metric and vertex type
 	Longest    *longestLists
+	// These errors say why the schema or the totals are unknown.
+	SchemaError, TotalsError string
 }
 
-// totals maps the name of an edge type or a metric, and that of a vertex type, to a total.
-type totals map[[2]string]int64
+// totals maps the name of an edge type or a metric, and that of a vertex type, to a formatted total.
+type totals map[[2]string]string
 
-// Of formats a total. A missing one is unknown, because the server also reports those that are 0.
+// Of returns a total. A missing one is unknown, because the server also reports those that are 0.
 func (t totals) Of(name, vertexType string) string {
-	if total, ok := t[[2]string{name, vertexType}]; ok {
-		return formatCount(total)
-	}
-	return unknown
+	return cmp.Or(t[[2]string{name, vertexType}], unknown)
 }
 
 const (
@@ -42,19 +42,29 @@ func (c *Console) loadContents(ctx context.Context) contents {
 
 	waitLongest := start(ctx, c.activity.ListLongest, &toolsv1.ListLongestRequest{Limit: frontPageLists})
 	waitTotals := start(ctx, c.graph.GetTotals, &pb.GetTotalsRequest{})
-	schema, _, _ := c.loadSchema(ctx) // The page says so if it is nil.
+	schema, _, schemaErr := c.loadSchema(ctx)
+	got, totalsErr := waitTotals()
 
-	out := contents{Schema: schema, EdgeCounts: totals{}, MetricSums: totals{}, Longest: &longestLists{Unknown: true}}
-	if longest, err := waitLongest(); err == nil {
-		out.Longest = newLongestLists(longest, schema)
+	out := contents{
+		Schema:      schema,
+		EdgeCounts:  totals{},
+		MetricSums:  totals{},
+		SchemaError: errorText(schemaErr),
+		TotalsError: errorText(totalsErr),
 	}
 
-	got, _ := waitTotals() // After an error, all totals are missing.
+	longest, err := waitLongest()
+	out.Longest = newLongestLists(longest, schema, frontPageLists)
+	out.Longest.More, out.Longest.Error = "/console/explore", errorText(err)
+
 	for _, t := range got.GetEdges() {
-		out.EdgeCounts[[2]string{t.GetType(), t.GetDstType()}] = t.GetCount()
+		out.EdgeCounts[[2]string{t.GetType(), t.GetDstType()}] = formatCount(t.GetCount())
 	}
 	for _, t := range got.GetMetrics() {
-		out.MetricSums[[2]string{t.GetMetric(), t.GetVertexType()}] = t.GetSum()
+		out.MetricSums[[2]string{t.GetMetric(), t.GetVertexType()}] = formatCount(t.GetSum())
+	}
+	for _, t := range got.GetOverflowed() {
+		out.MetricSums[[2]string{t.GetMetric(), t.GetVertexType()}] = "does not fit in 64 bits"
 	}
 	return out
 }

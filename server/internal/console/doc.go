@@ -10,7 +10,9 @@
 //
 // The console must stay useful during an outage. A page shows whatever it could load, and displays
 // "unknown" for the rest instead of a zero or an outdated value. The health of the cluster comes
-// from the report of package health.
+// from the report of package health. A table that is cut says so.
+//
+// The browser sends the API key with HTTP Basic authentication, so the console keeps no sessions.
 //
 // Charts use uPlot 1.6.32 (MIT license). To update it, run `npm pack uplot` and replace the files
 // in static/uplot.

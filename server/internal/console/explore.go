@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 // longest lists.
 type explorePage struct {
 	Schema  *graph.Schema // nil if it is unknown
+	Subject string        // what the page shows, for its title
 	Query   string        // the text in the search box for a vertex
 	Detail  *vertexDetail
 	Edge    edgeLookup
@@ -44,19 +46,6 @@ type vertexDetail struct {
 	Pending  []string // the metrics whose periods are too new for a chart
 }
 
-// rankingDetail holds the first vertices of a ranking.
-type rankingDetail struct {
-	Name  string
-	Since int64 // start of the window, or 0
-	Rows  []rankingRow
-}
-
-type rankingRow struct {
-	Rank   int
-	Target target
-	Count  int64
-}
-
 // listRow summarizes one edge list. Counts holds the total number of edges, followed by the number
 // in each of the recent time periods that windows defines.
 type listRow struct {
@@ -71,13 +60,16 @@ type listRow struct {
 
 // listDetail holds one page of an edge list and the list's storage layout.
 type listDetail struct {
-	Name        string
-	Type        string
-	Direction   pb.Direction
-	Shape       *toolsv1.GetListShapeResponse
-	Edges       []edgeRow
-	Orders      []option
-	First, Next string // pagination links; empty if not applicable
+	Name      string
+	Type      string
+	Direction pb.Direction
+	Shape     *toolsv1.GetListShapeResponse
+	Edges     []edgeRow
+	Orders    []option
+	Order     string // the value of the query parameter
+	// From and To are the positions of the first and the last edge of the page, counting from 1.
+	From, To              uint64
+	First, Previous, Next string // pagination links; empty if not applicable
 	// Labels has a filter for all edges and one for each of the most used labels, if the type has labels.
 	Labels      []option
 	Label       string // the selected label, if any
@@ -104,8 +96,9 @@ var windows = []struct {
 }{{"24 h", day}, {"7 days", 7 * day}, {"30 days", historyBars * day}}
 
 const (
-	edgesPerPage  = 50
-	labelsPerList = 20
+	edgesPerPage    = 50
+	labelsPerList   = 20
+	maxLongestLists = 100 // the limit of ListLongest
 )
 
 func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error) {
@@ -124,17 +117,25 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 
 	switch {
 	case q.Get("ranking") != "":
-		p.Ranking, err = c.loadRanking(ctx, q.Get("ranking"))
+		p.Subject = q.Get("ranking")
+		p.Ranking, err = c.loadRanking(ctx, schema, p.Subject)
 	case p.Edge.Type != "":
-		err = c.lookUpEdge(ctx, &p.Edge)
+		p.Subject = p.Edge.Src + " " + p.Edge.Type + " " + p.Edge.Dst
+		err = c.lookUpEdge(ctx, schema, &p.Edge)
 	case p.Key != "":
+		p.Subject = "counter " + quoteIfUnclear(p.Key)
 		p.Counter, err = c.lookUpCounter(ctx, p.Key)
 	case p.Query != "":
-		p.Detail, err = c.loadVertex(ctx, schema, now, q)
+		if p.Detail, err = c.loadVertex(ctx, schema, now, q); err == nil {
+			p.Subject = formatVertex(p.Detail.Vertex)
+			if list := p.Detail.Selected; list != nil {
+				p.Subject += " " + list.Name
+			}
+		}
 	default:
 		var longest *toolsv1.ListLongestResponse
-		if longest, err = c.activity.ListLongest(ctx, &toolsv1.ListLongestRequest{}); err == nil {
-			p.Longest = newLongestLists(longest, schema)
+		if longest, err = c.activity.ListLongest(ctx, &toolsv1.ListLongestRequest{Limit: maxLongestLists}); err == nil {
+			p.Longest = newLongestLists(longest, schema, maxLongestLists)
 		}
 	}
 	return p, err
@@ -144,7 +145,7 @@ func (c *Console) loadVertex(
 	ctx context.Context, schema *graph.Schema, now time.Time, q url.Values,
 ) (_ *vertexDetail, err error) {
 	p := &vertexDetail{now: now}
-	if p.Vertex, err = parseVertex(q.Get("vertex")); err != nil {
+	if p.Vertex, err = parseVertex(schema, q.Get("vertex")); err != nil {
 		return nil, err
 	}
 	kind, _ := schema.VertexType(p.Vertex.GetType()) // The server's error for an unknown type lists the valid ones.
@@ -198,22 +199,20 @@ func (c *Console) loadSchema(ctx context.Context) (*graph.Schema, time.Time, err
 	return schema, time.UnixMicro(resp.GetTime()), err
 }
 
-func (c *Console) loadRanking(ctx context.Context, name string) (*rankingDetail, error) {
-	resp, err := c.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: name})
-	if err != nil {
-		return nil, err
-	}
-	out := &rankingDetail{Name: name, Since: resp.GetSince()}
-	for i, e := range resp.GetEntries() {
-		out.Rows = append(out.Rows, rankingRow{i + 1, vertexTarget(e.GetVertex()), e.GetCount()})
-	}
-	return out, nil
-}
-
-func parseVertex(text string) (*pb.Vertex, error) {
-	kind, id, _ := strings.Cut(strings.TrimSpace(text), ":")
+// parseVertex does not trim spaces, because they can be part of a string ID.
+func parseVertex(schema *graph.Schema, text string) (*pb.Vertex, error) {
+	kind, id, _ := strings.Cut(text, ":")
 	if kind == "" || id == "" {
 		return nil, status.Error(codes.InvalidArgument, "invalid vertex: use the form type:id, such as note:7")
+	}
+
+	// The server's error is meant for a programmer, and explains how to change the schema.
+	if t, ok := schema.VertexType(kind); ok && !schema.StringIDs(t) {
+		if _, err := strconv.ParseUint(id, 10, 64); err != nil {
+			return nil, status.Errorf(codes.InvalidArgument,
+				"invalid vertex: the ID of type %s must be a number from 0 to %d, but is %q",
+				kind, uint64(graph.MaxID), id)
+		}
 	}
 	return &pb.Vertex{Type: kind, Id: id}, nil
 }
@@ -240,7 +239,7 @@ func (p *vertexDetail) addLists(schema *graph.Schema, kind graph.VertexType, q u
 
 // exploreLink returns the URL of a vertex. The params alternate between names and values.
 func exploreLink(v *pb.Vertex, params ...string) string {
-	q := url.Values{"vertex": {formatVertex(v)}}
+	q := url.Values{"vertex": {v.GetType() + ":" + v.GetId()}}
 	for i := 0; i+1 < len(params); i += 2 {
 		if params[i+1] != "" {
 			q.Set(params[i], params[i+1])
@@ -297,9 +296,15 @@ var orders = []struct {
 }
 
 func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.Values) (*listDetail, error) {
-	out := &listDetail{Name: l.Name, Type: l.Type, Direction: l.Direction, Label: q.Get("label")}
-	link := func(order, label, page string) string {
-		return exploreLink(v, "list", q.Get("list"), "order", order, "label", label, "page", page)
+	out := &listDetail{Name: l.Name, Type: l.Type, Direction: l.Direction, Label: q.Get("label"), Order: q.Get("order")}
+	link := func(order, label string, params ...string) string {
+		return exploreLink(v, append(params, "list", q.Get("list"), "order", order, "label", label)...)
+	}
+
+	// With a page token, this number only labels the page. Tokens lead only forward, so the link back has none.
+	skip, err := strconv.ParseUint(cmp.Or(q.Get("skip"), "0"), 10, 63)
+	if err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "skip must be a number of edges, but is %q", q.Get("skip"))
 	}
 
 	req := &pb.ListEdgesRequest{
@@ -311,12 +316,16 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		Label:     out.Label,
 	}
 
+	if req.GetPageToken() == "" {
+		req.Skip = skip
+	}
+
 	for _, o := range orders {
-		selected := q.Get("order") == o.name
+		selected := out.Order == o.name
 		if selected {
 			req.Order = o.order
 		}
-		out.Orders = append(out.Orders, option{o.text, link(o.name, out.Label, ""), selected})
+		out.Orders = append(out.Orders, option{o.text, link(o.name, out.Label), selected})
 	}
 
 	if l.hasLabels {
@@ -327,13 +336,12 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		}
 
 		for _, top := range append([]*pb.LabelCount{{Count: got.GetCount()}}, got.GetLabels().GetTop()...) {
-			text := cmp.Or(top.Label, "all edges") + " (" + formatCount(top.Count) + ")"
-			out.Labels = append(out.Labels, option{text, link(q.Get("order"), top.Label, ""), top.Label == out.Label})
+			text := cmp.Or(quoteIfUnclear(top.Label), "all edges") + " (" + formatCount(top.Count) + ")"
+			out.Labels = append(out.Labels, option{text, link(out.Order, top.Label), top.Label == out.Label})
 		}
 		out.OtherLabels = got.GetLabels().GetOther()
 	}
 
-	var err error
 	out.Shape, err = c.activity.GetListShape(ctx,
 		&toolsv1.GetListShapeRequest{Vertex: v, Type: l.Type, Direction: l.Direction})
 	if err != nil {
@@ -353,11 +361,15 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		out.HasExpiry = out.HasExpiry || e.GetExpireAt() != 0
 	}
 
-	if req.GetPageToken() != "" {
-		out.First = link(q.Get("order"), out.Label, "")
+	out.From, out.To = skip+1, skip+uint64(len(out.Edges))
+	if skip > 0 || req.GetPageToken() != "" {
+		out.First = link(out.Order, out.Label)
+	}
+	if skip > 0 {
+		out.Previous = link(out.Order, out.Label, "skip", strconv.FormatUint(skip-min(skip, edgesPerPage), 10))
 	}
 	if next := page.GetNextPageToken(); next != "" {
-		out.Next = link(q.Get("order"), out.Label, next)
+		out.Next = link(out.Order, out.Label, "page", next, "skip", strconv.FormatUint(out.To, 10))
 	}
 
 	return out, nil

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
 
@@ -29,6 +30,9 @@ func templateFuncs() template.FuncMap {
 		"method":    formatMethod,
 		"state":     formatState,
 		"operation": describeOperation,
+		"changeKey": changeKeyLink,
+		"exact":     quoteIfUnclear,
+		"field":     fieldValue,
 	}
 }
 
@@ -125,7 +129,26 @@ func formatPercent(part, whole float64) string {
 	return strconv.FormatFloat(100*part/whole, 'f', 1, 64) + "%"
 }
 
-func formatVertex(v *pb.Vertex) string { return v.GetType() + ":" + v.GetId() }
+// formatVertex formats a vertex for display. A link must have the unquoted ID.
+func formatVertex(v *pb.Vertex) string { return v.GetType() + ":" + quoteIfUnclear(v.GetId()) }
+
+// quoteIfUnclear quotes an ID, a key or a label that could be mistaken for another one, as the liana command does.
+func quoteIfUnclear(text string) string {
+	isInvisible := func(r rune) bool { return !strconv.IsPrint(r) }
+	if strings.ContainsFunc(text, isInvisible) || !utf8.ValidString(text) || strings.HasPrefix(text, `"`) ||
+		strings.TrimSpace(text) != text {
+		return strconv.Quote(text)
+	}
+	return text
+}
+
+// fieldValue returns text, or "" if a browser would submit another text from a form field that has this value.
+func fieldValue(text string) string {
+	if strings.ContainsAny(text, "\x00\r\n") || !utf8.ValidString(text) {
+		return ""
+	}
+	return text
+}
 
 func formatDirection(d pb.Direction) string {
 	if d == pb.Direction_IN {

@@ -25,10 +25,15 @@ func unknownTile(label, reason string) tile { return tile{label, unknown, reason
 type problemGroup struct {
 	Condition, State string
 	First, More      []string // More is collapsed
+	Advice           string
 }
 
 // visibleProblems is the number of problems per condition that are not collapsed.
 const visibleProblems = 2
+
+// noQuorumAdvice is needed because the cluster's own warnings come from the catalog's leader, which needs a quorum.
+const noQuorumAdvice = "Start the nodes that are down. Nothing is lost as long as they still have their disks. " +
+	"If most of them have lost their data, follow docs/recovery.md."
 
 // groupProblems keeps the order of the report, which has the most severe problems first.
 func groupProblems(report health.Report, names nodeNames) (groups []problemGroup) {
@@ -37,6 +42,9 @@ func groupProblems(report health.Report, names nodeNames) (groups []problemGroup
 		if i < 0 {
 			i, groups = len(groups), append(groups,
 				problemGroup{Condition: string(p.Condition), State: p.Condition.State().String()})
+			if p.Condition == health.NoQuorum {
+				groups[i].Advice = noQuorumAdvice
+			}
 		}
 		text := names.In(p.Message)
 		if p.Node != "" {
@@ -78,6 +86,20 @@ func hasProblem(report health.Report, s *pb.ClusterShard, c health.Condition) bo
 		}
 		return p.Shard != nil && *p.Shard == s.GetId()
 	})
+}
+
+// isOnlySlow reports whether the slowness of a node explains the fault of its replica of s.
+func isOnlySlow(report health.Report, s *pb.ClusterShard, node string) (slow bool) {
+	for _, p := range report.Problems {
+		if p.Node != node || (p.Shard != nil && (s.GetCatalog() || *p.Shard != s.GetId())) {
+			continue
+		}
+		if p.Condition == health.ReplicaFailed {
+			return false
+		}
+		slow = slow || p.Condition == health.DiskSlow || p.Condition == health.ApplySlow
+	}
+	return slow
 }
 
 // shardState returns the health of a data shard or of the catalog.

@@ -12,10 +12,12 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// hotPage lists the vertices and counter keys with the most accesses to storage.
+// hotPage lists the vertices and counter keys with the most accesses.
 type hotPage struct {
 	Periods     []option
 	Vertices    []hotVertex
+	Omitted     int    // the number of vertices that the table has no room for
+	Started     string // see historyStart
 	Unreachable []string
 }
 
@@ -28,8 +30,8 @@ type hotVertex struct {
 	LastHot       string
 }
 
-// topRows is the number of rows in the table of hot vertices.
-const topRows = 12
+// maxHotRows limits the tables of hot vertices and of hot cache keys.
+const maxHotRows = 100
 
 // hotPeriods lists the selectable periods. The first is the default.
 var hotPeriods = []struct {
@@ -46,15 +48,18 @@ func (c *Console) loadHot(ctx context.Context, r *http.Request) (any, error) {
 	p.Periods = hotPeriodOptions(minutes)
 
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
+	waitActivity := start(ctx, c.activity.GetActivity, &toolsv1.GetActivityRequest{Minutes: 1})
 	hot, err := c.activity.ListHotVertices(ctx, &toolsv1.ListHotVerticesRequest{Minutes: uint32(minutes)})
 	cluster, clusterErr := waitCluster()
+	activity, activityErr := waitActivity()
 	if err != nil {
 		return nil, err
 	}
 
 	p.Unreachable = nameNodes(cluster).ofAll(hot.GetUnreachableNodes())
 	p.addHotVertices(hot.GetHotVertices(), cluster)
-	return p, clusterErr
+	p.Started = historyStart(activity, minutes)
+	return p, cmp.Or(clusterErr, activityErr)
 }
 
 // addHotVertices fills in Vertices. The list must be sorted by minute.
@@ -66,7 +71,7 @@ func (p *hotPage) addHotVertices(all []*toolsv1.HotVertex, cluster *pb.GetCluste
 
 	index := map[identity]int{}
 	for _, v := range all {
-		t := target{Name: "counter " + v.GetKey()}
+		t := target{Name: "counter " + quoteIfUnclear(v.GetKey())}
 		if v.GetVertex() != nil {
 			t = vertexTarget(v.GetVertex())
 		}
@@ -86,7 +91,8 @@ func (p *hotPage) addHotVertices(all []*toolsv1.HotVertex, cluster *pb.GetCluste
 	slices.SortStableFunc(p.Vertices, func(a, b hotVertex) int {
 		return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes))
 	})
-	p.Vertices = p.Vertices[:min(len(p.Vertices), topRows)]
+	p.Omitted = max(0, len(p.Vertices)-maxHotRows)
+	p.Vertices = p.Vertices[:len(p.Vertices)-p.Omitted]
 }
 
 func sum(reads, writes uint32) uint64 { return uint64(reads) + uint64(writes) }

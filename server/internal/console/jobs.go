@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/status"
-
 	"github.com/lianadb/liana/graph"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -20,6 +18,7 @@ import (
 type jobsPage struct {
 	Running  []runningJob
 	Finished []finishedJob
+	IsCut    bool // more vertex jobs may be running
 	// These errors say why the corresponding list is incomplete.
 	RunningError, FinishedError string
 	Unreachable                 []string
@@ -27,6 +26,12 @@ type jobsPage struct {
 
 // target names a vertex or other object in a table. Link may be empty.
 type target struct{ Name, Link string }
+
+// jobBulkLoad is not among the kinds of package graph, because a client runs it.
+const jobBulkLoad graph.JobKind = "bulk load"
+
+// maxListedJobs is the most vertex jobs that ListJobs returns.
+const maxListedJobs = 10_000
 
 type runningJob struct {
 	Kind      graph.JobKind
@@ -52,7 +57,10 @@ func (j finishedJob) ShardList() string {
 	for _, id := range j.GetShards() {
 		ids = append(ids, strconv.FormatUint(uint64(id), 10))
 	}
-	return strings.Join(ids, ", ")
+	if len(ids) == 1 {
+		return "shard " + ids[0]
+	}
+	return "shards " + strings.Join(ids, ", ")
 }
 
 // Duration returns the job's running time in seconds, or 0 if it is not recorded.
@@ -90,8 +98,9 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 	names := nameNodes(cluster)
 	p := jobsPage{
 		Running:       append(dataJobs(running), shardJobs(cluster, names)...),
-		RunningError:  status.Convert(runningErr).Message(),
-		FinishedError: status.Convert(finishedErr).Message(),
+		RunningError:  errorText(runningErr),
+		FinishedError: errorText(finishedErr),
+		IsCut:         len(running.GetVertices()) >= maxListedJobs,
 		Unreachable:   names.ofAll(finished.GetUnreachableNodes()),
 	}
 
@@ -130,6 +139,14 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 			Progress:  formatCount(j.GetDone()) + " of " + formatCount(j.GetTotal()) + " edges",
 			StartTime: j.GetStartTime(),
 			Caller:    j.GetCaller(),
+		})
+	}
+
+	for _, name := range jobs.GetLoadingTypes() {
+		out = append(out, runningJob{
+			Kind:     jobBulkLoad,
+			Target:   target{Name: "edge type " + name},
+			Progress: "its counts are incomplete",
 		})
 	}
 

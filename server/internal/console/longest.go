@@ -9,8 +9,10 @@ import (
 // longestLists is the table of the longest edge lists. It gives a user vertices to start from.
 type longestLists struct {
 	Rows       []longListRow // longest first
-	Unknown    bool
-	Incomplete bool // a node did not respond
+	IsCut      bool          // there may be more lists than Rows
+	More       string        // the URL of a longer table, if any
+	Error      string        // why the lists are unknown
+	Incomplete bool          // a node did not respond
 }
 
 type longListRow struct {
@@ -19,9 +21,9 @@ type longListRow struct {
 	Percent    float64 // of the length of the longest list
 }
 
-// newLongestLists builds the table from a response. schema may be nil.
-func newLongestLists(resp *toolsv1.ListLongestResponse, schema *graph.Schema) *longestLists {
-	out := &longestLists{Incomplete: len(resp.GetUnreachableNodes()) > 0}
+// newLongestLists builds the table from the response to a request with the given limit. schema may be nil.
+func newLongestLists(resp *toolsv1.ListLongestResponse, schema *graph.Schema, limit int) *longestLists {
+	out := &longestLists{Incomplete: len(resp.GetUnreachableNodes()) > 0, IsCut: len(resp.GetLists()) == limit}
 	for _, l := range resp.GetLists() {
 		out.Rows = append(out.Rows, longListRow{
 			LongList: l,

@@ -34,10 +34,14 @@ function drawChart(figure) {
   charts.push({ u, plot });
 }
 
+// hiddenLines holds the lines that the user has turned off, so that they stay off when a chart is drawn again.
+const hiddenLines = new Set();
+
 // lineChart has one line for each node.
 function lineChart(chart) {
+  const lineKey = (s) => chart.title + "\n" + s.name;
   const lines = chart.series.map((s) => ({
-    label: s.name, stroke: color("c" + s.color), width: 2,
+    label: s.name, stroke: color("c" + s.color), width: 2, show: !hiddenLines.has(lineKey(s)),
     // A sample without neighbors has no line, so it is drawn as a point.
     points: { show: false, size: 4, fill: color("c" + s.color), filter: () => [...s.values.keys()].filter((i) => s.values[i] != null && s.values[i - 1] == null && s.values[i + 1] == null) },
     value: (_, v, __, i) => (i == null ? latestValue(s) : formatNumber(v)),
@@ -45,6 +49,7 @@ function lineChart(chart) {
 
   const options = {
     cursor: { points: { size: 6 } },
+    hooks: { setSeries: [(u) => chart.series.forEach((s, i) => (u.series[i + 1].show ? hiddenLines.delete(lineKey(s)) : hiddenLines.add(lineKey(s))))] },
     legend: { markers: { width: 0, fill: (_, i) => (i > 0 ? lines[i - 1].stroke : null) } },
     scales: { x: { range: () => [Math.min(chart.times[0], chart.times.at(-1) - 300), chart.times.at(-1)] }, y: { range: (_, low, high) => [0, high > 0 ? high * 1.1 : 1] } },
     series: [{}, ...lines],
@@ -59,19 +64,25 @@ function lineChart(chart) {
 // barChart has one bar for each day or longer period. Its x values are the indexes of the bars.
 function barChart(chart) {
   const last = chart.values.length - 1;
-  const date = (i) => new Date((chart.start + i * chart.step) * 1000).toLocaleDateString("en", { month: "short", day: "numeric", timeZone: "UTC" });
+  const day = 86400;
+  const format = { month: "short", day: "numeric", timeZone: "UTC" };
+  if (chart.step % day !== 0) Object.assign(format, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+  if (chart.step * chart.values.length > 365 * day) format.year = "numeric";
+  const axisLabels = format.hour || format.year ? 3 : 5;
+
+  const date = (i) => new Date((chart.start + i * chart.step) * 1000).toLocaleString("en", format);
   const describeBar = (i) => date(i) + ": " + formatNumber(chart.values[i]) + (i === last ? " so far" : "");
   const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
   const indexes = [...chart.values.keys()];
 
   const options = {
-    padding: [8, 20, 0, 0],
+    padding: [8, axisLabels === 5 ? 20 : 40, 0, 0],
     cursor: { y: false, points: { show: false }, drag: { x: false } },
     legend: { markers: { show: false } },
     scales: { x: { time: false, range: [-0.5, last + 0.5] }, y: { range: (_, low, high) => [Math.min(0, low * 1.1), Math.max(1, high * 1.1)] } },
     series: [{}, { class: "bars", fill: color("c3"), width: 0, paths: uPlot.paths.bars({ size: [0.75, 24] }), points: { show: false }, value: (_, __, ___, i) => describeBar(i ?? last) }],
     axes: [
-      { ...axisStyle(), grid: { show: false }, splits: () => indexes.filter((i) => (last - i) % Math.ceil(indexes.length / 5) === 0), values: (_, ticks) => ticks.map(date), size: 28 },
+      { ...axisStyle(), grid: { show: false }, splits: () => indexes.filter((i) => (last - i) % Math.ceil(indexes.length / axisLabels) === 0), values: (_, ticks) => ticks.map(date), size: 28 },
       { ...axisStyle(), incrs: wholeSteps, values: (_, ticks) => ticks.map((n) => compact.format(n)), size: 44, space: 24 },
     ],
   };
@@ -98,12 +109,17 @@ let refreshing = false;
 async function refresh() {
   if (document.hidden || refreshing) return;
   refreshing = true;
+  let cause = "This node no longer responds";
   try {
-    const response = await fetch(location.href, { signal: AbortSignal.timeout(refreshTimeout) });
+    const response = await fetch(location.href, { headers: { "Liana-Refresh": "1" }, signal: AbortSignal.timeout(refreshTimeout) });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
-    if (!page.getElementById("main")) throw new Error("the response is not a console page");
-    if (getSelection().isCollapsed) replaceContent(page); // Otherwise the user is copying text.
+    cause = `The response was not a console page (HTTP status ${response.status})`;
+    if (!page.getElementById("main")) throw new Error(cause);
+
+    replaceContent(page);
+    if (document.getElementById("sign-in")) setLive(false); // Each further attempt would be logged as a failure.
   } catch {
+    document.getElementById("cause").textContent = cause;
     document.getElementById("stale").hidden = false;
     for (const state of document.querySelectorAll(".state")) {
       state.className = "tag state warn";
@@ -120,29 +136,38 @@ function replaceContent(page) {
   const main = document.getElementById("main");
   const all = (selector) => [...main.querySelectorAll(selector)], controls = "a, summary, [tabindex]";
   const focused = all(controls).indexOf(document.activeElement);
-  const scrolled = all(".scroll").map((s) => s.scrollLeft), expanded = all("details[open]").map((d) => d.id);
+  const scrolled = all(".scroll").map((s) => ({ left: s.scrollLeft, top: s.scrollTop }));
+  const expanded = all("details[open]").map((d) => d.id);
+
   main.replaceChildren(...page.getElementById("main").childNodes);
-  all(".scroll").forEach((s, i) => (s.scrollLeft = scrolled[i] || 0));
+  all(".scroll").forEach((s, i) => s.scrollTo(scrolled[i]));
   all("details").forEach((d) => (d.open = expanded.includes(d.id)));
   all(controls)[focused]?.focus({ preventScroll: true });
-  document.getElementById("now").replaceWith(page.getElementById("now"));
+
+  for (const id of ["now", "account"]) document.getElementById(id).replaceWith(page.getElementById(id));
   document.getElementById("stale").hidden = true;
   draw();
 }
 
-function enableAutoRefresh(button, seconds) {
-  button.hidden = false;
-  let timer = setInterval(refresh, seconds * 1000);
-  document.addEventListener("visibilitychange", () => button.getAttribute("aria-pressed") === "true" && refresh());
-  button.addEventListener("click", () => {
-    const on = button.getAttribute("aria-pressed") !== "true";
-    button.setAttribute("aria-pressed", String(on));
-    button.textContent = on ? "Live" : "Paused";
-    clearInterval(timer);
-    if (on) {
-      refresh();
-      timer = setInterval(refresh, seconds * 1000);
-    }
+const liveButton = document.getElementById("live");
+const isLive = () => liveButton.getAttribute("aria-pressed") === "true";
+let timer;
+
+// setLive turns the automatic refresh on or off.
+function setLive(on) {
+  liveButton.setAttribute("aria-pressed", String(on));
+  liveButton.textContent = on ? "Live" : "Paused";
+  clearInterval(timer);
+  if (on) timer = setInterval(refresh, Number(document.body.dataset.refresh) * 1000);
+}
+
+function enableAutoRefresh() {
+  liveButton.hidden = false;
+  setLive(!document.getElementById("sign-in"));
+  document.addEventListener("visibilitychange", () => isLive() && refresh());
+  liveButton.addEventListener("click", () => {
+    setLive(!isLive());
+    if (isLive()) refresh();
   });
 }
 
@@ -151,5 +176,4 @@ dark.addEventListener("change", draw);
 addEventListener("resize", () => {
   for (const { u, plot } of charts) u.setSize({ width: plot.clientWidth, height: chartHeight });
 });
-const button = document.getElementById("live");
-if (button) enableAutoRefresh(button, Number(document.body.dataset.refresh));
+if (liveButton) enableAutoRefresh();
