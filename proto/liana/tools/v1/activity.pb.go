@@ -587,7 +587,7 @@ type HotVertex struct {
 	// The key of a counter that does not belong to a vertex.
 	Key  string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	Slot uint32 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`
-	// Reads that storage served, excluding cache hits.
+	// Reads that storage or a cache served.
 	Reads uint32 `protobuf:"varint,5,opt,name=reads,proto3" json:"reads,omitempty"`
 	// A replicated change counts once.
 	Writes        uint32 `protobuf:"varint,6,opt,name=writes,proto3" json:"writes,omitempty"`
@@ -766,7 +766,7 @@ type FinishedJob struct {
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Set for a vertex job. The ID is empty if it is a string ID that could not be looked up.
 	Vertex *v1.Vertex `protobuf:"bytes,3,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	// What any other kind of job worked on. The wording may change.
+	// The list that a job has cleared, or what a job without a vertex worked on. The wording may change.
 	Description string `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
 	// The shards on which the job has finished. A backfill or a deletion of dropped data runs on every
 	// shard, and is listed once it has finished on the first.

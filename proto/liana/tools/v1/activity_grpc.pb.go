@@ -36,7 +36,7 @@ const (
 type ActivityClient interface {
 	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
-	// Returns the vertices and counter keys with the most accesses to storage in each minute.
+	// Returns the vertices and counter keys with the most accesses in each minute.
 	ListHotVertices(ctx context.Context, in *ListHotVerticesRequest, opts ...grpc.CallOption) (*ListHotVerticesResponse, error)
 	// Returns the background jobs that finished in the last 24 hours.
 	ListFinishedJobs(ctx context.Context, in *ListFinishedJobsRequest, opts ...grpc.CallOption) (*ListFinishedJobsResponse, error)
@@ -125,7 +125,7 @@ func (c *activityClient) GetDiagnostics(ctx context.Context, in *GetDiagnosticsR
 type ActivityServer interface {
 	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
-	// Returns the vertices and counter keys with the most accesses to storage in each minute.
+	// Returns the vertices and counter keys with the most accesses in each minute.
 	ListHotVertices(context.Context, *ListHotVerticesRequest) (*ListHotVerticesResponse, error)
 	// Returns the background jobs that finished in the last 24 hours.
 	ListFinishedJobs(context.Context, *ListFinishedJobsRequest) (*ListFinishedJobsResponse, error)
