@@ -28,7 +28,8 @@ func TestHotVerticesIncludeCachedReads(t *testing.T) {
 			checked(gateway.CountEdges(ctx, cached))(t)
 
 			windowed := &pb.CountEdgesRequest{
-				Vertex: noteOf("8"), Type: "like", Direction: pb.Direction_IN, Window: &pb.Window{Since: new(int64(1e15))},
+				Vertex: noteOf("8"), Type: "like", Direction: pb.Direction_IN,
+				Window: &pb.Window{Since: new(int64(1e15))},
 			}
 			checked(gateway.CountEdges(ctx, windowed))(t)
 			time.Sleep(100 * time.Microsecond)

@@ -2,8 +2,11 @@ package tiers
 
 import (
 	"testing"
+	"time"
 
+	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 func TestHitSampleOmitsMisses(t *testing.T) {
@@ -31,5 +34,30 @@ func TestHitSampleOmitsMisses(t *testing.T) {
 	}
 	if len(got) != len(hits) {
 		t.Errorf("got hits of %v, want only the notes %v", got, hits)
+	}
+}
+
+func TestCachedPagesAreReported(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	like, _ := node.Store.Meta().Schema().EdgeType("like")
+	node.Add(like.ID, 1, 7, 0)
+
+	router := node.Router()
+	storage, poller := NewStorage(router), cache.NewPoller(time.Hour)
+	reader := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+	got := map[graph.Vertex]uint64{}
+	reader.OnPageHit = func(key graph.HotKey, n uint64) { got[key.Vertex] += n }
+
+	const reads = 4000
+	query := graph.ListQuery{List: like.ForwardList(1), PageSize: 3, Window: graph.AllTime()}
+	for i := range reads {
+		_, err := reader.ListEdges(t.Context(), graph.ReadOptions{}, query)
+		must(t, err)
+		if i == 0 { // The first read makes the poller track the slot.
+			must(t, poller.PollOnce(t.Context(), storage))
+		}
+	}
+	if n := got[query.List.Vertex]; n < reads/2 || n > reads*3/2 {
+		t.Errorf("got %d hits, want about %d", n, reads)
 	}
 }

@@ -3,6 +3,7 @@ package view
 import (
 	"math"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -36,5 +37,23 @@ func TestHotKeysAreFoundAmongColdOnes(t *testing.T) {
 	}
 	if again := a.TakeHotKeys(); len(again) > 0 {
 		t.Errorf("the second call returned %+v, want nothing", again)
+	}
+}
+
+// A replica that catches up applies changes that were committed while its node was running.
+func TestOldWritesAreNotLoad(t *testing.T) {
+	a, now := new(Activity), time.Unix(1000, 0)
+	a.Start(func() time.Time { return now })
+	for range 6 {
+		now = now.Add(10 * time.Second)
+		a.TakeHotKeys()
+	}
+
+	for range 1000 {
+		a.AddWrite(5, graph.HotKey{Key: "old"}, now.Add(-30*time.Second).UnixMicro())
+		a.AddWrite(5, graph.HotKey{Key: "recent"}, now.Add(-time.Second).UnixMicro())
+	}
+	if hot := a.TakeHotKeys(); len(hot) != 1 || hot[0].Key != "recent" {
+		t.Errorf("got %+v, want only the recent key", hot)
 	}
 }

@@ -275,8 +275,8 @@ func checkLongIDs(b *browser, conn *switchableConn) {
 	defer b.emulate(1280, "light")
 	for _, path := range []string{"", "explore", "explore?ranking=hot_notes", "hot"} {
 		b.open("/console/" + path)
-		right := eval[float64](b,
-			`[...document.querySelectorAll("td")].find((td) => td.textContent === "54,321").getBoundingClientRect().right`)
+		right := eval[float64](b, `[...document.querySelectorAll("td")]
+		  .find((td) => td.textContent === "54,321").getBoundingClientRect().right`)
 		if right > 390 {
 			b.t.Errorf("/console/%s: the count ends at %.0f pixels, outside the screen", path, right)
 		}
@@ -295,7 +295,8 @@ func checkBarChart(b *browser) {
 		5 * time.Hour: "Jan 1, 00:00: 1; Jan 1, 05:00: 2 so far",
 		365 * day:     "Jan 1, 1970: 1; Jan 1, 1971: 2 so far",
 	} {
-		script := fmt.Sprintf(`barChart({ title: "t", start: 0, step: %d, values: [1, 2] }).description`, step/time.Second)
+		script := fmt.Sprintf(`barChart({ title: "t", start: 0, step: %d, values: [1, 2] }).description`,
+			step/time.Second)
 		if got := eval[string](b, script); got != "t: "+want {
 			b.t.Errorf("bars of %v have the label %q, want %q", step, got, want)
 		}

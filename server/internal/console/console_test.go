@@ -185,7 +185,8 @@ func TestPagesDuringOutage(t *testing.T) {
 		}, []string{">follower<", ">learner<"}},
 		{
 			"no quorum", newFakeConnWithNodesDown(2), "/console/jobs",
-			[]string{"unknown which jobs are running", "user:77", "<td>shards 1, 3</td>"}, []string{"No background jobs"},
+			[]string{"unknown which jobs are running", "user:77", "<td>shards 1, 3</td>"},
+			[]string{"No background jobs"},
 		},
 		{"partly finished backfill", newFakeConn(), "/console/jobs", nil, []string{"<td>shards 1, 3</td>"}},
 		{"unconfirmed", unconfirmed, "/console/", []string{
