@@ -41,32 +41,44 @@ func (t *Table) bindValues(column int, values, args []any) (expressions []string
 	return expressions, args
 }
 
-// encodable returns the filters whose values exist in the encoding of a database of PostgreSQL. That server has no
-// conversion that tolerates a missing character, so it must be asked about each value.
-func (t *Table) encodable(ctx context.Context, filters ...Filter) (kept []Filter, _ error) {
-	if !t.db.convertsText {
+// holdable returns the filters that PostgreSQL accepts. That server has no conversion that tolerates a missing
+// character or an unknown member of an enum, so it is asked about each doubtful value.
+func (t *Table) holdable(ctx context.Context, filters ...Filter) (kept []Filter, _ error) {
+	if t.db.dialect == (mysqlDialect{}) {
 		return filters, nil
 	}
 
-	const untranslatableCharacter = "22P05"
 	for _, filter := range filters {
-		var text string
-		for column, value := range filter { // any order: only the characters matter
-			if t.types[column] != "BYTEA" {
-				text += strings.ReplaceAll(value, "\x00", "")
-			}
-		}
-
-		if !isASCII(text) {
-			_, err := t.db.query(ctx, "SELECT $1::text", text)
-			if serverErr, ok := errors.AsType[*pgconn.PgError](err); ok && serverErr.Code == untranslatableCharacter {
-				continue
-			}
+		holds := true
+		for column, value := range filter { // any order: every column must hold its value
+			ok, err := t.accepts(ctx, column, value)
 			if err != nil {
 				return nil, err
 			}
+			holds = holds && ok
 		}
-		kept = append(kept, filter)
+		if holds {
+			kept = append(kept, filter)
+		}
 	}
 	return kept, nil
+}
+
+// accepts reports whether PostgreSQL can compare a column with a value.
+func (t *Table) accepts(ctx context.Context, column int, value string) (bool, error) {
+	switch t.types[column] {
+	case "INT2", "INT4", "INT8", "NUMERIC", "UUID", "BYTEA": // lookupArgument checks these.
+		return true, nil
+	}
+	holdsText := t.collations[column] != ""
+	if holdsText && (!t.db.convertsText || isASCII(value)) {
+		return true, nil
+	}
+
+	_, err := t.db.query(ctx, "SELECT 1 FROM "+t.qualifiedName()+" WHERE "+t.names[column]+" = $1 LIMIT 0", value)
+	const dataException = "22"
+	if serverErr, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(serverErr.Code, dataException) {
+		return false, nil
+	}
+	return err == nil, err
 }

@@ -60,7 +60,7 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 
 // whereOne is like where for a statement that has a single filter.
 func (t *Table) whereOne(ctx context.Context, filter Filter) (condition string, args []any, _ error) {
-	filters, err := t.encodable(ctx, filter)
+	filters, err := t.holdable(ctx, filter)
 	if err != nil {
 		return "", nil, err
 	}

@@ -243,7 +243,7 @@ type union struct {
 
 // add appends a branch to the next statement. If the branch does not fit, add runs that statement first.
 func (u *union) add(ctx context.Context, t *Table, filters []Filter) error {
-	filters, err := t.encodable(ctx, filters...)
+	filters, err := t.holdable(ctx, filters...)
 	if err != nil {
 		return err
 	}

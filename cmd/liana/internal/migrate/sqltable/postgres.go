@@ -151,7 +151,7 @@ func (postgresDialect) uniqueKeysQuery() string {
 
 // columnsQuery recognizes citext by a function of the type, because a domain inherits that.
 func (postgresDialect) columnsQuery() string {
-	return `SELECT attname, format_type(atttypid, atttypmod), attcollation::text,
+	return `SELECT attname, format_type(atttypid, atttypmod), NULLIF(attcollation, 0)::text,
 			t.typsend::text LIKE '%citextsend' OR c.collisdeterministic IS FALSE
 		FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation c ON c.oid = attcollation
 		WHERE attrelid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))
