@@ -1,6 +1,7 @@
 package datasource
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -120,7 +121,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	}
 
 	o.ids = ids
-	o.defaultTime, err = cli.ParseEdgeTime("default_time", o.DefaultTime, now)
+	o.defaultTime, err = cli.ParseEdgeTime("default_time", cmp.Or(o.DefaultTime, FallbackTime), now)
 	for _, key := range o.keys {
 		key.ids = ids
 		key.AlsoID = ids.wrapsNumber // Skipping a key such as likes:"7" would lose its edges silently.
@@ -174,8 +175,8 @@ func (s *redisSource) Info() Info {
 		RowNoun:      "member",
 		ProgressFile: "redis.liana-progress",
 		Settings: []any{
-			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.DefaultTime,
-			opts.Expiring, opts.ChunkSize, opts.Where, opts.IDWrappers,
+			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit,
+			cmp.Or(opts.DefaultTime, FallbackTime), opts.Expiring, opts.ChunkSize, opts.Where, opts.IDWrappers,
 		},
 		DefaultTime:    opts.defaultTime,
 		ReadCounters:   s.readCounters,
@@ -320,6 +321,12 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 			return out, err
 		}
 
+		if key.hasValues() && r.opts.scoreMicros != 0 && item.Value == "" && r.opts.DefaultTime == "" {
+			return Row{}, fmt.Errorf("the field %q of the key %q has no time; give such edges one, as in "+
+				"default_time: %s, or add score: none if the values are not times",
+				item.Member, item.Key, FallbackTime)
+		}
+
 		r.fillEdge(&out, key, item)
 		return out, nil
 	}
@@ -339,7 +346,6 @@ func (r *redisRows) fillEdge(out *Row, key *keyMapping, item *rediskeys.Item) {
 	}
 	if item.Value == "" || r.opts.scoreMicros == 0 {
 		timestamp = strconv.AppendInt(nil, r.opts.defaultTime, 10)
-		out.Warning = "the source has no timestamp; using " + cli.FormatTime(r.opts.defaultTime)
 	}
 
 	out.Mapping = key.edges

@@ -127,7 +127,7 @@ func decodeSource(name string, own, shared []entry) (*Source, error) {
 	var fields map[string]any
 	if strings.HasPrefix(s.URLs[0], "redis") {
 		kind = "Redis"
-		s.Redis = &datasource.RedisOptions{DefaultTime: datasource.FallbackTime, ScoreUnit: "s"}
+		s.Redis = &datasource.RedisOptions{ScoreUnit: "s"}
 		fields = redisFields(s, s.Redis)
 	} else {
 		s.Table = &datasource.TableOptions{}
