@@ -46,8 +46,7 @@ func TestImportRedisKinds(t *testing.T) {
 		"expiring": "keep",
 	}, "--policy", "skip")
 	r := clitest.Run(args...)
-	r.Expect(t, clitest.ExitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is not a 64-bit integer`,
-		"the source has no timestamp")
+	r.Expect(t, clitest.ExitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is not a 64-bit integer`)
 	if r.Stdout != "read 20 = created 17 + existing 0 + rejected 3\n" ||
 		strings.Contains(r.Stderr, clitest.SourcePassword) {
 		t.Errorf("got %s%s", r.Stdout, r.Stderr)

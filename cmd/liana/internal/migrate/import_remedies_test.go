@@ -655,7 +655,10 @@ func testUnreadableColumns(t *testing.T, s *databaseServer) {
 
 	_, addr = clitest.StartFake(t)
 	source["urls"] = s.url("narrow", "shop")
-	clitest.Run(likesArgs(t, s, "import", addr, source)...).Expect(t, 0, "may not read all")
+	clitest.Run(likesArgs(t, s, "import", addr, source)...).
+		Expect(t, clitest.ExitFailed, "may not read all", "ignore_columns: '*'")
+	source["ignore_columns"] = "*"
+	wantNoWarning(t, clitest.Run(likesArgs(t, s, "import", addr, source)...))
 	wantOutput(t, 0, "no differences", likesArgs(t, s, "verify", addr, source)...)
 }
 

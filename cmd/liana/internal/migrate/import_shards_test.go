@@ -106,6 +106,7 @@ func (s *shardedLikes) source() settings {
 		"columns":        "src=user_id,dst=note_id,time=created_at",
 		"time_zone":      "+00:00",
 		"ignore_columns": "device",
+		"default_time":   "1970-01-02",
 	})
 }
 

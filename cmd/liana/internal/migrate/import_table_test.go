@@ -41,6 +41,7 @@ func TestImportTableCornerCases(t *testing.T) {
 				"columns":        "src=user_id,dst=post_id,time=created_at,prop:name=name",
 				"time_zone":      "+05:30",
 				"ignore_columns": "stamp",
+				"default_time":   "1970-01-02",
 			}
 			run := func(changes settings) clitest.Result {
 				return clitest.Run(tableArgs(s, "import", addr, source.with(changes), "--progress-file", progress,
@@ -49,8 +50,7 @@ func TestImportTableCornerCases(t *testing.T) {
 			r := run(nil)
 			r.Expect(t, clitest.ExitPartial,
 				"row 1: src: id 18446744073709551615 is outside 0 to 18446744073709551614",
-				"row 10: dst: must not be NULL",
-				"created_at is NULL, zero or invalid; using 1970-01-02T00:00:00Z")
+				"row 10: dst: must not be NULL")
 			if r.Stdout != "read 12 = created 9 + existing 1 + rejected 2\n" {
 				t.Errorf("got %s%s", r.Stdout, r.Stderr)
 			}

@@ -79,6 +79,16 @@ func testDefaultTime(t *testing.T, db *databaseServer) {
 		wantEdges(t, addr, "like", []string{"1>7@2020-01-01T00:00:00", "2>7@2020-01-01T00:00:00"})
 		clitest.Run(likesArgs(t, db, "verify", addr, source, "--full")...).Prints(t, 0, "no differences")
 	}
+
+	addr := clitest.StartWithSchema(t, migrationSchema)
+	source := settings{"table": "undated", "columns": "src=u,dst=n,time_s=t"}
+	clitest.Run(likesArgs(t, db, "import", addr, source)...).
+		Expect(t, clitest.ExitFailed, "u=1", "default_time: 1970-01-02", "default_time: reject")
+	wantEdges(t, addr, "like", nil)
+
+	source = source.with(settings{"default_time": "1970-01-02", "time_zone": "UTC"})
+	wantNoWarning(t, clitest.Run(likesArgs(t, db, "import", addr, source)...))
+	wantEdges(t, addr, "like", []string{"1>7", "2>7"})
 }
 
 func testJoinTable(t *testing.T, db *databaseServer) {

@@ -63,7 +63,9 @@ func testLocalTimes(t *testing.T, db *databaseServer) {
 		}
 		want[1] += ".123456"
 
-		source := settings{"time_zone": zone, "duplicates": "last", "ignore_columns": "t,s"}
+		source := settings{
+			"time_zone": zone, "duplicates": "last", "ignore_columns": "t,s", "default_time": "1970-01-02",
+		}
 		clitest.Run(likesArgs(t, db, "import", addr, source.with(settings{"columns": "src=u,dst=n,time=t"}))...).
 			Expect(t, 0)
 		wantEdges(t, addr, "like", want)

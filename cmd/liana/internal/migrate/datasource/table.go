@@ -273,9 +273,6 @@ func (s *tableSource) logSelection() {
 		s.logf("%s has no key; if it is large, an index on (%s) avoids a scan for each page",
 			t.Name(), strings.Join(t.KeyNames(), ", "))
 	}
-	if s.opts.TimeZone != "" && !slices.ContainsFunc(s.Tables, hasZonelessColumn) {
-		s.logf("warning: no column has a date type without a zone, so time_zone applies only to text and to where")
-	}
 }
 
 // keylessTable returns the first table that has no key, or nil.
@@ -437,10 +434,14 @@ func (r *tableRows) Next(ctx context.Context) (Row, error) {
 	}
 
 	if i := r.table.timeColumn; i >= 0 && r.table.opts.defaultTime != 0 && r.isInvalidTime(read.Values[i]) {
+		if r.table.opts.DefaultTime == "" {
+			return Row{}, fmt.Errorf("stopped at the row %s, because %s is NULL, zero or invalid; "+
+				"give such rows a time, as in default_time: %s, or reject them with default_time: reject",
+				r.table.Describe(read.Position), r.table.opts.sqlColumns[i].Name, FallbackTime)
+		}
+
 		// A date does not depend on the column's unit.
 		read.Values[i] = []byte(cli.FormatTime(r.table.opts.defaultTime))
-		out.Warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s",
-			r.table.opts.sqlColumns[i].Name, read.Values[i])
 	}
 	out.Text = r.describe(read)
 	return out, nil

@@ -3,6 +3,7 @@ package datasource
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
@@ -14,6 +15,8 @@ const (
 	tableSampleRows = 100_000
 	// minEndRows is the least number of rows that is read at each end of a table.
 	minEndRows = 50
+	// hiddenColumns stands in ignore_columns for the columns of a table that the account may not read completely.
+	hiddenColumns = "*"
 )
 
 // endRows returns the number of rows that a sample reads at each end of a table.
@@ -44,8 +47,11 @@ func (s *tableSource) columnAmbiguities(ctx context.Context) ([]string, error) {
 	for _, t := range s.Tables {
 		columns, err := t.OtherColumns(ctx)
 		if errors.Is(err, sqltable.ErrColumnsHidden) {
-			s.logf("warning: %v, so check yourself that none of the others decides which rows count", err)
-			continue
+			if s.opts.ignores(hiddenColumns) {
+				continue
+			}
+			return []string{fmt.Sprintf("%v, and one of the others may decide which rows count; grant SELECT on the "+
+				"whole table, or check them yourself and add ignore_columns: '%s'", err, hiddenColumns)}, nil
 		}
 		if err != nil {
 			return nil, err
