@@ -110,7 +110,13 @@ func startPostgres(t testing.TB) *databaseServer {
 	if len(found) == 0 {
 		t.Skip("PostgreSQL is not installed (package postgresql)")
 	}
-	bin, dir := filepath.Dir(found[len(found)-1]), databaseDir(t)
+	return startPostgresIn(t, filepath.Dir(found[len(found)-1]))
+}
+
+// startPostgresIn is like startPostgres for the programs in a directory.
+func startPostgresIn(t testing.TB, bin string) *databaseServer {
+	t.Helper()
+	dir := databaseDir(t)
 	attrs := serviceAccount(t, dir)
 	data := filepath.Join(dir, "data")
 	password := filepath.Join(dir, "password")

@@ -12,11 +12,12 @@ import (
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
-// startRedisCluster starts three masters that share the slots.
-func startRedisCluster(t *testing.T) []*clitest.RedisServer {
+// startRedisCluster starts three masters that share the slots. They get additional arguments.
+func startRedisCluster(t *testing.T, args ...string) []*clitest.RedisServer {
 	t.Helper()
 	var nodes []*clitest.RedisServer
-	for _, s := range redistest.StartCluster(t, clitest.RedisSourceOptions("--cluster-node-timeout", "5000")) {
+	options := clitest.RedisSourceOptions(append(args, "--cluster-node-timeout", "5000")...)
+	for _, s := range redistest.StartCluster(t, options) {
 		nodes = append(nodes, clitest.ConnectRedis(t, s))
 	}
 	return nodes

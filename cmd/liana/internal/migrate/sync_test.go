@@ -282,6 +282,7 @@ func TestSync(t *testing.T) {
 		"locked rows":   testSyncPassesLockedRows,
 		"locked tables": testSyncPassesLockedTables,
 		"UUID keys":     testSyncUUIDKeys,
+		"narrow IDs":    testSyncPassesIDsThatTableCannotHold,
 	} {
 		tests[name+" in MySQL"] = func(c *syncCluster, db, _ syncDatabase) { test(c, db) }
 		tests[name+" in MariaDB"] = func(c *syncCluster, _, db syncDatabase) { test(c, db) }
