@@ -198,7 +198,7 @@ func TestImportDatabaseOfValkeyCluster(t *testing.T) {
 	runOnRedis(t, "verify", url, addr, "--full").Prints(t, 0, "no differences")
 }
 
-// A cluster of Debian's Redis has neither other databases nor HPTTL.
+// A cluster of Redis 7.0 has neither other databases nor HPTTL. The account has only the permissions that it needs.
 func TestImportClusterOfOlderRedis(t *testing.T) {
 	t.Parallel()
 	nodes, addr := startRedisCluster(t), clitest.StartWithSchema(t, migrationSchema)
@@ -212,9 +212,15 @@ func TestImportClusterOfOlderRedis(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	for _, node := range nodes {
+		node.Run("ACL SETUSER reader on >" + clitest.SourcePassword +
+			" ~* +@read +@connection +info +cluster|nodes +cluster|slots")
+	}
 
-	redisCommand(t, nodes[0], addr)("import", settings{"hash": "likes:{user}=user:like:note"}, "").
+	likes := settings{"urls": "redis://reader@" + nodes[0].Addr, "hash": "likes:{user}=user:like:note"}
+	clitest.Run(migrateArgs(t, "import", likes, addr, "--progress-file", filepath.Join(t.TempDir(), "progress"))...).
 		Prints(t, 0, "created 9")
+	clitest.Run(migrateArgs(t, "verify", likes, addr, "--full", "--repair")...).Prints(t, 0, "no differences")
 	runOnRedis(t, "import", "redis://"+nodes[0].Addr+"/3", addr).Expect(t, clitest.ExitFailed, "SELECT")
 }
 

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -62,7 +63,10 @@ func TestScanIsComparedWithCount(t *testing.T) {
 				err = confirmScan(t.Context(), &test.source, first)
 			}
 
-			if (err == nil) != (test.wantError == "") || err != nil && !strings.Contains(err.Error(), test.wantError) {
+			if err == nil && test.wantError != "" {
+				t.Errorf("got no error, want %q", test.wantError)
+			}
+			if err != nil && !strings.Contains(err.Error(), cmp.Or(test.wantError, "no error")) {
 				t.Errorf("got the error %v, want %q", err, test.wantError)
 			}
 			if len(test.source.counts)+len(test.source.scans) > 0 {
