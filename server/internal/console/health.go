@@ -91,7 +91,8 @@ func hasProblem(report health.Report, s *pb.ClusterShard, c health.Condition) bo
 // isOnlySlow reports whether the slowness of a node explains the fault of its replica of s.
 func isOnlySlow(report health.Report, s *pb.ClusterShard, node string) (slow bool) {
 	for _, p := range report.Problems {
-		if p.Node != node || (p.Shard != nil && (s.GetCatalog() || *p.Shard != s.GetId())) {
+		isOtherShard := p.Shard != nil && *p.Shard != s.GetId()
+		if p.Node != node || isOtherShard {
 			continue
 		}
 		if p.Condition == health.ReplicaFailed {

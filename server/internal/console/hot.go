@@ -59,7 +59,10 @@ func (c *Console) loadHot(ctx context.Context, r *http.Request) (any, error) {
 	p.Unreachable = nameNodes(cluster).ofAll(hot.GetUnreachableNodes())
 	p.addHotVertices(hot.GetHotVertices(), cluster)
 	p.Started = historyStart(activity, minutes)
-	return p, cmp.Or(clusterErr, activityErr)
+	if clusterErr != nil {
+		return p, clusterErr
+	}
+	return p, activityErr
 }
 
 // addHotVertices fills in Vertices. The list must be sorted by minute.
