@@ -33,6 +33,7 @@ func TestImportByTimeAsksOnTerminal(t *testing.T) {
 		return []string{
 			"import", "edges", clitest.WriteTempFile(t, "src,dst,label,time\n"+row), "--duplicates", "first",
 			"--edge-type", edgeType, "--from", "user", "--to", "note", "--addr", n.Info().GRPCAddr,
+			"--time-zone", "UTC",
 		}
 	}
 	const older, newer = "1,7,old,2020-01-01\n", "1,7,new,2021-01-01\n"

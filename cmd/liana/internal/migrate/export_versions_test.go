@@ -183,5 +183,5 @@ func TestEscapedVertexIDIsNotImportedAsAnother(t *testing.T) {
 	n := startExportNode(t, 0)
 	file := clitest.WriteTempFile(t, "vertex_id,shares\n'=6*7,3\n")
 	n.Want("import counters "+file+" --vertex-type note --columns vertex_id=vertex_id,metric:shares=shares",
-		"error:.*apostrophe.*JSON Lines")
+		"error:(?s).*apostrophe.*JSON Lines")
 }

@@ -18,30 +18,36 @@ const (
 	startsOver   = "may have lost its rows; starting from the beginning"
 )
 
-// stoppedImports is an import of edges and one that adds to counters. Both stop at a bad row in the middle.
+// stoppedImports is an import of edges and one that adds to counters. Both stop in the middle, at a row of a
+// deleted note.
 type stoppedImports struct {
 	t               *testing.T
 	edges, counters string
 }
+
+const deletedNote = "999999"
 
 func newStoppedImports(t *testing.T) stoppedImports {
 	var counters strings.Builder
 	counters.WriteString("vertex,metric,key,value,expire_at\n")
 	for i := range importedRows {
 		if i == importedRows/2 {
-			counters.WriteString("note:0,views,,oops,\n")
+			counters.WriteString("note:" + deletedNote + ",views,,5,\n")
 		}
 		fmt.Fprintf(&counters, "note:%d,views,,5,\n", i)
 	}
 
-	edges := bigFile(importedRows+1, importedRows/2)
+	edges := strings.Replace(bigFile(importedRows+1, importedRows/2), "oops", deletedNote, 1)
 	return stoppedImports{t, clitest.WriteTempFile(t, edges), clitest.WriteTempFile(t, counters.String())}
 }
 
 func (s stoppedImports) run(addr, policy string, code int, stderr string) {
 	s.t.Helper()
-	clitest.Run(clitest.ImportArgs(addr, s.edges, "--policy", policy)...).Expect(s.t, code, stderr)
-	clitest.Run("import", "counters", s.counters, "--add", "old", "--addr", addr, "--policy", policy).
+	clitest.MustRun(s.t, "vertex", "delete", "note:"+deletedNote, "--yes", "--wait", "--addr", addr)
+
+	flags := []string{"--policy", policy, "--batch", "10"}
+	clitest.Run(clitest.ImportArgs(addr, s.edges, flags...)...).Expect(s.t, code, stderr)
+	clitest.Run(append([]string{"import", "counters", s.counters, "--add", "old", "--addr", addr}, flags...)...).
 		Expect(s.t, code, stderr)
 }
 

@@ -69,8 +69,8 @@ var ambiguityCases = []struct {
 		[][2]string{{"--columns src,dst", "the header calls it"}, {}}, "5>900112",
 	},
 	{
-		"spaces", "11, 21\n12, 22\n", true,
-		[][2]string{{"", "a space follows each delimiter"}, {"--id-wrapper none", ""}},
+		"spaces", "11,\" 21\"\n12,\" 22\"\n", true,
+		[][2]string{{"", "have a wrapper"}, {"--id-wrapper none", ""}},
 		"11> 21 12> 22",
 	},
 	{"unknown time", "user_id,note_id,liked_at\n1,501,2024-03-01T10:00:00+09:00\n", false, [][2]string{
@@ -211,8 +211,8 @@ func TestImportNewestMatchesModel(t *testing.T) {
 		clitest.Run(args...).Expect(t, clitest.ExitFailed, "line 301")
 		if mode == "bulk" {
 			wantEdges(t, addr, mode, nil)
-			clitest.Run(append(args, "--policy", "skip")...).Expect(t, clitest.ExitPartial, "line 301")
 		}
+		clitest.Run(append(args, "--policy", "skip")...).Expect(t, clitest.ExitPartial, "line 301")
 		var want []string
 		for _, edge := range edges {
 			want = append(want, fmt.Sprintf("%s@2024-01-0%dT00:00:00", edge, newest[edge].day))

@@ -177,7 +177,7 @@ var shapedFiles = []shapedFile{
 		name: "indentation",
 		row: func(i int) (string, string) {
 			id := strings.Repeat("a", i%20) + fmt.Sprint(i)
-			return "    " + id + ",7", id + ">7"
+			return `"    ` + id + `",7`, id + ">7"
 		},
 		ids:   ", ids: string",
 		flags: "--id-wrapper '    {id}'",

@@ -73,16 +73,17 @@ func TestConstantsBesidePositions(t *testing.T) {
 
 func TestImportResumesOnlyWithSameConstant(t *testing.T) {
 	t.Parallel()
-	_, addr := clitest.StartFake(t)
-	file := clitest.WriteTempFile(t, "id\n1\nbad\n2\n")
+	addr := clitest.StartWithSchema(t, migrationSchema)
+	clitest.MustRun(t, "vertex", "hide", "user:3", "--addr", addr)
+	file := clitest.WriteTempFile(t, "id\n1\n3\n")
 	run := func(columns string, flags ...string) clitest.Result {
-		return clitest.Run(clitest.ImportArgs(addr, file, append(flags, "--columns", columns)...)...)
+		return clitest.Run(clitest.ImportArgs(addr, file, append(flags, "--columns", columns, "--batch", "1")...)...)
 	}
 
 	run("src=id,dst:=7").Expect(t, clitest.ExitFailed, "line 3")
 	run("src=id,dst:=8").Expect(t, clitest.ExitFailed, "the column mapping has changed")
 	run("src=id,dst:=8", "--policy", "skip").Expect(t, clitest.ExitPartial, "resuming")
-	if got, want := storedEdges(t, addr, "like"), "1>7 1>8 2>8"; got != want {
+	if got, want := storedEdges(t, addr, "like"), "1>7 1>8"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -50,6 +50,7 @@ func TestImportStopsAtDamagedValuesInFiles(t *testing.T) {
 		{edges, floats.String(), rounded, true},
 		{"counters", "key,value\n1.31164E+18,1\n", rounded, true},
 		{"counters", "vertex,metric,value\nuser:1.31164E+18,visits,1\n", rounded, true},
+		{"counters", "\xff\xfe" + utf16("key,value\n") + "\x3d\xd8" + utf16("a,1\n"), "could not decode", true},
 
 		{edges + " --mode bulk --yes", "src,dst\na,1.31164E+18\n", rounded, false},
 		{edges, "src,dst,time\na,1,1.7E+15\n", rounded, false},
@@ -59,10 +60,6 @@ func TestImportStopsAtDamagedValuesInFiles(t *testing.T) {
 		{edges, `{"src": "a", "dst": 1, "labels": ["\ud83d"]}`, surrogate, false},
 		{edges, `{"src": "a", "dst": 1, "properties": {"\ude00": "x"}}`, surrogate, false},
 		{edges, "src,dst,labels\n" + `a,1,"[""\ud83d""]"`, surrogate, false},
-		{
-			"counters", "\xff\xfe" + utf16("vertex,metric,key,value,expire_at\n,,") + "\x3d\xd8" + utf16("a,1,\n"),
-			"not valid utf-16", false,
-		},
 	}
 	n := startDamageNode(t)
 	for _, c := range cases {

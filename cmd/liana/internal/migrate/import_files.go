@@ -187,6 +187,11 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 				return nil, cli.Usagef("--%s applies only to edges", flag)
 			}
 		}
+		if cmd.Flags().Changed("add") && cmd.Flags().Changed("periods-since") && opts.Totals == "" {
+			return nil, cli.Usagef("--add: a file of days also writes their totals, so these could count twice; " +
+				"if you have imported the days with --totals keep, add --totals sum")
+		}
+
 		finish()
 		return datasource.OpenCounterFile(name, env.Stdin, *opts, env.Logf)
 	})

@@ -111,7 +111,7 @@ func TestImportCountersSkipsBadRows(t *testing.T) {
 			"note:7,views,k,5,\n,,k,x,\n,,\xff,1,\n,,"+strings.Repeat("k",
 			513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n"+
 			"note:8,views,,5,2113-09-01\n")
-	r := clitest.Run("import", "counters", name, "--addr", addr, "--policy", "skip")
+	r := clitest.Run("import", "counters", name, "--addr", addr, "--policy", "skip", "--time-zone", "UTC")
 	r.Expect(t, clitest.ExitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either",
 		"line 7: value",
 		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter",
@@ -122,8 +122,8 @@ func TestImportCountersSkipsBadRows(t *testing.T) {
 	clitest.Run("import", "counters",
 		clitest.WriteTempFile(t, "key,binary_key,value\n"+strings.Repeat("\n",
 			256<<10)+"\xff,,1\n,?,1\nk,/w==,1\n,/w==,1\n"),
-		"--addr", addr, "--policy", "skip").Expect(t, clitest.ExitPartial, "key: not valid UTF-8", "want base64",
-		"either key or binary_key")
+		"--addr", addr, "--policy", "skip", "--encoding", "utf-8").
+		Expect(t, clitest.ExitPartial, "not valid UTF-8", "want base64", "either key or binary_key")
 	wantOutput(t, 0, "note:8 views = 6", "import", "counters", clitest.WriteTempFile(t, "note,n\n8,6\n"), "--addr",
 		addr, "--dry-run",
 		"--columns", "vertex_id=note,value=n", "--vertex-type", "note", "--metric", "views")
@@ -167,10 +167,10 @@ edges:
 	}
 	from("import", "counters", clitest.WriteTempFile(t, "binary_key,value\n/wAN,1\n/gAN,2\n"))
 	from("import", "edges", clitest.WriteTempFile(t, `{"src":"a","dst":0,"time":"2013-09-01","label":"NULL"}`),
-		"--edge-type", "wrote", "--from", "user", "--to", "note")
+		"--edge-type", "wrote", "--from", "user", "--to", "note", "--time-zone", "UTC")
 	from("import", "edges",
 		clitest.WriteTempFile(t, `{"src":"a","dst":1,"labels":["<\"a\",\n>","🔥"],"expire_at":"2113-09-01"}`),
-		"--edge-type", "like", "--from", "user", "--to", "note")
+		"--edge-type", "like", "--from", "user", "--to", "note", "--time-zone", "UTC")
 	from("edge", "add", "user:a", "friend", "user:#a")
 	dump := func(run func(...string) string) []string {
 		text := run("export", "edges", "--file-format", "jsonl") + run("export", "counters", "--file-format", "jsonl")

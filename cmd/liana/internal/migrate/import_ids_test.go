@@ -1,7 +1,6 @@
 package migrate_test
 
 import (
-	"encoding/csv"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -43,19 +42,20 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	}
 	var file strings.Builder
 	var want []string
-	rows := csv.NewWriter(&file)
 	for _, id := range []string{
 		"0", "7", "007", "-7", " 7", "7 ", "user:7", "note:7", "a,\"b\"\r\n\x00", strings.Repeat("é", 128),
 	} {
-		_ = rows.WriteAll([][]string{{id, id, "comment"}, {id, "0", "note"}, {id, "000", "note"}, {id, "0", "video"}})
+		quoted := `"` + strings.ReplaceAll(id, `"`, `""`) + `"`
+		fmt.Fprintf(&file, "%[1]s,%[1]s,comment\n%[1]s,0,note\n%[1]s,000,note\n%[1]s,0,video\n", quoted)
 		want = append(want, id+"|comment|"+id, id+"|note|0", id+"|video|0")
 	}
 	slices.Sort(want)
 	file.WriteString(",1,note\na,x,note\na,1,user\n\xff,1,note\n" + strings.Repeat("x", 257) + ",1,note\n")
 	importText(addr, file.String(),
-		"--edge-type like --to note,comment,video --columns src,dst,dst_type --policy skip --id-wrapper none").
+		"--edge-type like --to note,comment,video --columns src,dst,dst_type --policy skip --id-wrapper none "+
+			"--encoding utf-8").
 		Expect(t, clitest.ExitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8",
-			"the limit is 256", "prefix was kept")
+			"the limit is 256")
 
 	copied, _ := startWithMixedIDs(t)
 	exported, flags := s.Run("export edges"), "--edge-type like --header --columns "+export.EdgeColumns
@@ -81,7 +81,7 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 			"bad row", "later rows", "line 4:", "max_out_degree")
 	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
 	importText(copied.Addr, s.Run("export edges"), flags+" --to video,comment,note").
-		Expect(t, clitest.ExitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --edge-type")
+		Expect(t, clitest.ExitFailed, "nothing was written", `got "follow"`, "omit --edge-type")
 }
 
 func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {

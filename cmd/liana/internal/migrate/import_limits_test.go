@@ -46,7 +46,7 @@ func TestImportRejectsEdgesOlderThanTTL(t *testing.T) {
 	n := clitest.StartNode(t, "vertices: [{name: user}, {name: note}]\n"+
 		"edges: [{name: viewed, from: user, to: note, ttl: 30d}]")
 	file := clitest.WriteTempFile(t, "src,dst,time\n1,7,"+eastDate(400)+"\n2,7,"+eastDate(2)+"\n")
-	line := "import edges " + file + " --edge-type viewed --from user --to note"
+	line := "import edges " + file + " --edge-type viewed --from user --to note --time-zone UTC"
 
 	n.Want(line+" --dry-run", "error:")
 	n.Want(line, "error:(?s).*line 2: the edge is older than the ttl.*--skip-expired")

@@ -123,11 +123,11 @@ func TestImportFileOfDailyViews(t *testing.T) {
 		return clitest.Run(strings.Fields("import counters " + file + " --vertex-type note --metric views --addr " +
 			n.Addr + " " + flags)...)
 	}
-	const days = "--columns vertex_id=note,day=date,value=n --time-zone Asia/Shanghai "
+	const days = "--columns vertex_id=note,day=date,value=n --time-zone Asia/Shanghai --totals keep "
 	rows := fmt.Sprintf("a,%s,100\na,%s,20\na,%s,3\nb,%[3]s,0\n", eastDate(40), eastDate(7), eastDate(1))
 
 	run(rows, "--columns vertex_id=note,day=date,value=n").Expect(t, clitest.ExitFailed, "--time-zone", "utc_offset")
-	run("a,20270101,1\n", days).Expect(t, clitest.ExitFailed, "1970")
+	run("a,1798761600,1\n", days).Expect(t, clitest.ExitFailed, "1970")
 	run("a,,1\n", days).Expect(t, clitest.ExitFailed, "day:")
 	run("a,"+eastDate(-2)+",1\n", days).Expect(t, clitest.ExitFailed, "future")
 	run(rows+rows, days).Expect(t, clitest.ExitFailed, "--duplicates sum")

@@ -3,7 +3,6 @@ package migrate_test
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"maps"
 	"os/exec"
 	"path/filepath"
@@ -236,13 +235,25 @@ var fileRemedies = []remedyCase{
 
 	wrapperCase("JSON in CSV", `1,"""7"""`, "--id-wrapper json", "1>7"),
 	wrapperCase("JSON in JSON", `{"src":1,"dst":"\"7\""}`, "--id-wrapper json", "1>7"),
-	wrapperCase("padding", "1   ,7\n100 ,7\n1000,7\n", "--id-wrapper rpad:4", "1000>7 100>7 1>7"),
-	wrapperCase("tab", "src,dst\n1\t,7\t\n", `--id-wrapper '{id}\t'`, "1>7"),
-	wrapperCase("space after commas", "1, 7\n2, 7\n", "--delimiter ', '", "1>7 2>7"),
+	wrapperCase("padding", `"1   ",7`+"\n"+`"100 ",7`+"\n1000,7\n", "--id-wrapper rpad:4", "1000>7 100>7 1>7"),
+	wrapperCase("tab", "src,dst\n\"1\t\",\"7\t\"\n", `--id-wrapper '{id}\t'`, "1>7"),
 	wrapperCase("suffix", "1,7L\n", "--id-wrapper '{id}L'", "1>7"),
 	wrapperCase("one late wrapper", strings.Repeat("1,7\n", 50)+"2,i:7;\n", "--id-wrapper 'i:{id};'", "1>7 2>7"),
 	wrapperCase("one late suffix", strings.Repeat("1,7\n", 50)+"2,7L\n", "--id-wrapper '{id}L'", "1>7 2>7"),
-	{name: "real spaces", source: "1, 7\n", advice: []string{"--id-wrapper none"}, want: "1> 7", ids: "string"},
+	{name: "real spaces", source: `1," 7"`, advice: []string{"--id-wrapper none"}, want: "1> 7", ids: "string"},
+	{
+		name:   "vertex type in the ID",
+		source: "user:1,7\n",
+		advice: []string{"--id-wrapper 'user:{id}'"},
+		want:   "1>7",
+		ids:    "string",
+	},
+	{
+		name:   "Matrix Market",
+		source: "%%MatrixMarket matrix coordinate\n9 9 1\n1 7\n",
+		advice: []string{"--skip-lines 2"},
+		want:   "1>7",
+	},
 	{
 		name:   "prefix",
 		source: "1,n_7\n",
@@ -356,6 +367,7 @@ var fileRemedies = []remedyCase{
 	{
 		name:   "zone abbreviation",
 		source: "src,dst,time\n1,7,2024-01-01 00:00:00 PST\n",
+		flags:  "--time-format '%F %T %Z'",
 		advice: []string{"--time-zone", "America/Los_Angeles"},
 		want:   "1>7@2024-01-01T08:00:00",
 	},
@@ -391,52 +403,26 @@ func TestRemediesForFilesGiveRightEdges(t *testing.T) {
 	})
 }
 
-// The remedy for some formats is a command whose output is imported. The ID does not fit in a float.
-func TestRemediesThatConvertFilesGiveRightEdges(t *testing.T) {
+// The remedy for a JSON array is a command whose output is imported. The ID does not fit in a float.
+func TestRemedyForJSONArrayGivesRightEdges(t *testing.T) {
 	t.Parallel()
-	const (
-		want = "1>9007199254740993"
-		row  = "echo 1,9007199254740993"
-	)
-	for name, c := range map[string]struct{ program, script string }{
-		"gzip":          {"gzip", row + " | gzip | gzip >FILE"},
-		"xz":            {"xz", row + " | xz >FILE"},
-		"LZ4":           {"lz4", row + " | lz4 >FILE"},
-		"tar":           {"tar", row + " >likes.csv; echo 2,2 >other.csv; tar -cf FILE other.csv likes.csv"},
-		"tar and gzip":  {"tar", row + " >likes.csv; tar --format=ustar -czf FILE likes.csv"},
-		"UTF-32":        {"iconv", row + " | iconv -t UTF-32 >FILE"},
-		"JSON":          {"python3", `printf '[\n{"src": 1,\n"dst": 9007199254740993}\n]' >FILE`},
-		"SQLite":        {"sqlite3", "sqlite3 FILE 'CREATE TABLE likes AS SELECT 1 src, 9007199254740993 dst'"},
-		"Matrix Market": {"grep", `printf '%%%%MatrixMarket matrix coordinate\n9 9 1\n1 9007199254740993\n' >FILE`},
-	} {
-		t.Run(name, func(t *testing.T) {
-			testenv.Program(t, c.program)
-			dir := t.TempDir()
-			shell := func(script string) io.Reader {
-				command := exec.Command("sh", "-c", script)
-				command.Dir = dir
-				out, err := command.Output()
-				if err != nil {
-					t.Fatalf("%s: %v", script, err)
-				}
-				return bytes.NewReader(out)
-			}
-			shell(c.script)
+	testenv.Program(t, "python3")
+	_, addr := clitest.StartFake(t)
+	file := clitest.WriteTempFile(t, "[\n{\"src\": 1,\n\"dst\": 9007199254740993}\n]")
 
-			_, addr := clitest.StartFake(t)
-			refused := clitest.Run(clitest.ImportArgs(addr, filepath.Join(dir, "FILE"))...)
-			advice := regexp.MustCompile("run `(.*)` and pipe").FindStringSubmatch(refused.Stderr)
-			if advice == nil {
-				t.Fatalf("the error has no command:\n%s", refused.Stderr)
-			}
+	refused := clitest.Run(clitest.ImportArgs(addr, file)...)
+	advice := regexp.MustCompile("run `(.*)` and pipe").FindStringSubmatch(refused.Stderr)
+	if advice == nil {
+		t.Fatalf("the error has no command:\n%s", refused.Stderr)
+	}
 
-			converted := shell(strings.NewReplacer("MEMBER", "likes.csv", "QUERY", "'SELECT * FROM likes'").
-				Replace(advice[1]))
-			clitest.RunWith(commands.Config{Stdin: converted}, clitest.ImportArgs(addr, "-")...).Expect(t, 0)
-			if got := storedEdges(t, addr, "like"); got != want {
-				t.Errorf("got %q, want %q", got, want)
-			}
-		})
+	converted, err := exec.Command("sh", "-c", strings.Replace(advice[1], "FILE", file, 1)).Output()
+	if err != nil {
+		t.Fatalf("%s: %v", advice[1], err)
+	}
+	clitest.RunWith(commands.Config{Stdin: bytes.NewReader(converted)}, clitest.ImportArgs(addr, "-")...).Expect(t, 0)
+	if got, want := storedEdges(t, addr, "like"), "1>9007199254740993"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -569,6 +555,14 @@ func tableRemedies(scheme string) []remedyCase {
 			advice:  []string{"are in 1970", "time_s"},
 			newKeys: settings{"columns": "src=u,dst=n,time_s=x"},
 			want:    "1>7@2017-07-14T02:40:00",
+		},
+		{
+			name:    "date as text",
+			source:  likesWith("VARCHAR(20)", "'4.3.2020'"),
+			keys:    settings{"columns": "src=u,dst=n,time=x", "time_zone": "UTC"},
+			advice:  []string{"the key time_format"},
+			newKeys: settings{"time_format": "%d.%m.%Y"},
+			want:    "1>7@2020-03-04T00:00:00",
 		},
 		{
 			name:    "JSON",
@@ -874,7 +868,7 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 	t.Run("files", func(t *testing.T) {
 		const flags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
 		for _, c := range []struct{ text, advice, remedy string }{
-			{"note,n\n7  ,5\n8  ,6\n", "have a wrapper", "--id-wrapper rpad:3"},
+			{"note,n\n\"7  \",5\n\"8  \",6\n", "have a wrapper", "--id-wrapper rpad:3"},
 			{"note,n\n7,2\n8,6\n7,3\n", "--duplicates sum", "--duplicates sum"},
 			{"note,n\n7,5\n8,6\n7,3\n", "--duplicates first", "--duplicates first"},
 			{"note,n\n7,2\n8,6\n7,5\n", "last", "--duplicates last"},

@@ -175,7 +175,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 		text.WriteString(r.row + "\n")
 	}
 	args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device",
-		"--allow-1970", "--policy", "skip")
+		"--allow-1970", "--policy", "skip", "--encoding", "utf-8")
 	r := clitest.Run(args...)
 	r.Expect(t, clitest.ExitPartial)
 	want := fmt.Sprintf("read %d = created 2 + existing 0 + rejected %d\n", len(rows), len(rows)-2)
@@ -229,16 +229,22 @@ func TestImportPolicyStop(t *testing.T) {
 	f, addr := clitest.StartFake(t)
 	name := clitest.WriteTempFile(t, "1,1\n1,2\n\n1,x\n1,4\n")
 	r := clitest.Run(clitest.ImportArgs(addr, name)...)
-	r.Expect(t, clitest.ExitFailed, "stopped at a bad row", "line 4: dst: ")
+	r.Expect(t, clitest.ExitFailed, "nothing was written", "line 4: dst: ")
+	if r.Stdout != "" || f.Size() != 0 {
+		t.Errorf("got %q, %d edges", r.Stdout, f.Size())
+	}
+
+	// A stream cannot be checked in advance.
+	r = clitest.RunWith(commands.Config{Stdin: strings.NewReader("1,1\n1,2\n\n1,x\n")}, clitest.ImportArgs(addr, "-")...)
+	r.Expect(t, clitest.ExitFailed, "stopped at a bad row (all earlier rows were imported)", "line 4: dst: ")
 	if r.Stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
 		t.Errorf("got %q", r.Stdout)
 	}
-	// A second run stops at the same row. With --policy skip, the import continues past it.
-	clitest.Run(clitest.ImportArgs(addr, name)...).
-		Expect(t, clitest.ExitFailed, "line 4: dst: ", "resuming after line 2")
+
+	// With --policy skip, the import continues past the row.
 	r = clitest.Run(clitest.ImportArgs(addr, name, "--policy", "skip")...)
-	r.Expect(t, clitest.ExitPartial, "resuming after line 2", "line 4: ")
-	if r.Stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.Size() != 3 {
+	r.Expect(t, clitest.ExitPartial, "line 4: ")
+	if r.Stdout != "read 4 = created 1 + existing 2 + rejected 1\n" || f.Size() != 3 {
 		t.Errorf("got %q, %d edges", r.Stdout, f.Size())
 	}
 }
@@ -332,11 +338,6 @@ func TestImportGzip(t *testing.T) {
 		}
 	}
 	f.Edges = map[clitest.EdgeKey]*lianav1.Edge{}
-	got := importJSON(t, clitest.ExitFailed,
-		clitest.ImportArgs(addr, clitest.WriteTempFile(t, whole[:len(whole)/2]))...)
-	if got.Created == 0 || got.Created >= 6_000 || got.Created != uint64(f.Size()) || !got.Balanced() {
-		t.Errorf("truncated file: got %+v with %d edges", got, f.Size())
-	}
 	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, whole[:len(whole)/2]), "--policy", "skip")...)
 	r.Expect(t, clitest.ExitFailed, "the gzip data is truncated")
 	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, whole[:len(whole)-4]))...).
@@ -347,11 +348,14 @@ func TestImportGzip(t *testing.T) {
 		Expect(t, clitest.ExitFailed, "invalid checksum")
 	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,2\n"), "--gzip")...).
 		Expect(t, clitest.ExitFailed, "is not gzip")
+	if f.Size() != 0 {
+		t.Errorf("the damaged files have added %d edges", f.Size())
+	}
 }
 
 func TestImportTruncatedQuotedField(t *testing.T) {
 	for policy, want := range map[string]clitest.Result{
-		"stop": {Code: clitest.ExitFailed, Stdout: "read 3 = created 2 + existing 0 + rejected 1\n"},
+		"stop": {Code: clitest.ExitFailed},
 		"skip": {Code: clitest.ExitPartial, Stdout: "read 4 = created 3 + existing 0 + rejected 1\n"},
 	} {
 		_, addr := clitest.StartFake(t)
@@ -400,8 +404,8 @@ func TestImportUsage(t *testing.T) {
 	clitest.Run("import", "edges", name, "--addr", addr, "--edge-type", "love", "--from", "user", "--to", "note").
 		Expect(t, clitest.ExitFailed, `unknown edge type "love"`)
 	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us",
-		"--allow-1970")...).
-		Expect(t, 0, "warning: the earliest time is 1970-01-01T00:22:45.029107Z")
+		"--allow-1970", "--dry-run")...).
+		Prints(t, 0, "1970-01-01T00:22:45.029107Z")
 }
 
 func TestImportDoesNotOverwriteInput(t *testing.T) {

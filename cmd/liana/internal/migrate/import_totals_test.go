@@ -56,14 +56,16 @@ func TestPeriodsSinceNeedsTheDaysFirst(t *testing.T) {
 	})
 	totals := "import counters --periods-since " + eastDate(40) + " " +
 		clitest.WriteTempFile(t, "vertex,metric,value\nnote:a,views,5000\n")
-	days := "import counters --time-zone +08:00 --columns vertex=vertex,metric=metric,day=day,value=value " +
+	days := "import counters --totals keep --time-zone +08:00 " +
+		"--columns vertex=vertex,metric=metric,day=day,value=value " +
 		clitest.WriteTempFile(t, "vertex,metric,day,value\nnote:a,views,"+eastDate(3)+",20\n")
 
 	// What the application counts today is no sign of an import.
 	n.Run("counter incr note:b views 1")
-	for _, flags := range []string{"", " --policy skip", " --add old"} {
+	for _, flags := range []string{"", " --policy skip", " --add old --totals sum"} {
 		n.Want(totals+flags, "error:.*note.views has no earlier periods.*import the days first")
 	}
+	n.Want(totals+" --add old", "error:.*could count twice")
 	n.Want("counter get note:a views", "views +0 ")
 
 	// Some of the days are not enough, unless the user knows that the others were empty.

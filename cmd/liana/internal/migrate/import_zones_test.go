@@ -163,7 +163,7 @@ func TestInfiniteExpiryInFileOutlastsTTL(t *testing.T) {
 		"edges: [{name: like, from: user, to: note, ttl: 30d}]")
 	file := clitest.WriteTempFile(t, "1,7,2024-01-01,infinity\n")
 
-	r := clitest.Run(clitest.ImportArgs(addr, file, "--columns", "src,dst,time,expire_at")...)
+	r := clitest.Run(clitest.ImportArgs(addr, file, "--columns", "src,dst,time,expire_at", "--time-zone", "UTC")...)
 	r.Expect(t, 0)
 	if strings.Contains(r.Stderr, "warning") {
 		t.Errorf("the edge has lost its expiry:\n%s", r.Stderr)

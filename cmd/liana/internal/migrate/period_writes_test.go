@@ -86,7 +86,7 @@ func TestRedisCommandsOnImportedPeriods(t *testing.T) {
 
 	file := clitest.WriteTempFile(t, "note:a,views,"+eastDate(1)+",3\n")
 	for _, removal := range [][]any{{"HDEL", "note:a", "views"}, {"DEL", "note:a"}} {
-		n.Run("import counters " + file + " --columns vertex,metric,day,value --time-zone +08:00")
+		n.Run("import counters " + file + " --columns vertex,metric,day,value --time-zone +08:00 --totals keep")
 		n.AddToTotal("note", "a", "views", 100)
 
 		// A value that replaces the total would be in no window.

@@ -31,7 +31,7 @@ func DescribeJSONError(err error) string {
 	case errors.Is(err, jsontext.ErrDuplicateName):
 		return fmt.Sprintf("the key %.80q occurs twice", syntax.JSONPointer.LastToken())
 	}
-	return syntax.Err.Error()
+	return syntax.Err.Error() + "; correct the text, or export the original data again"
 }
 
 // walkKeys calls visit with the dotted name of each key in object, including nested keys.
@@ -126,8 +126,7 @@ func (r *jsonReader) parse(out *Record) error {
 		case value[0] == '"':
 			text, err := jsontext.AppendUnquote([]byte{}, value)
 			if err != nil && !column.Unchecked {
-				return Rejectf("%s: %s; correct the value, or export the original data again",
-					column.Name, DescribeJSONError(err))
+				return Rejectf("%s: %s", column.Name, DescribeJSONError(err))
 			}
 			value = text
 		case column.Unchecked:

@@ -29,8 +29,10 @@ func checkNotSpreadsheet(file string, head []byte) error {
 var (
 	// jsonLinesStart requires a key, because the first value of a CSV file could be a GUID in braces.
 	jsonLinesStart = regexp.MustCompile(`^\s*\{\s*["}]`)
-	// jsonDocumentStart matches an array, or an object that spans several lines.
-	jsonDocumentStart = regexp.MustCompile(`^\s*(\[\s*[{\[\]]|\{[ \t\r]*\n)`)
+	// jsonDocumentStart matches an array, or an object that spans several lines. As CSV, the line [1,7] would have
+	// the string IDs "[1" and "7]".
+	jsonDocumentStart = regexp.MustCompile(
+		`^\s*(\[\s*[{\[\]]|\{[ \t\r]*\n|\[\s*["\d-][^\[\]\n]*,[^\[\]\n]*\]\r?(\n|$))`)
 	// matrixMarketStart ends within the row that has the size of the matrix, which could pass for an edge.
 	matrixMarketStart = regexp.MustCompile(`^%%?MatrixMarket.*\n(%.*\n)*\s*\d+[ \t]+\d+[ \t]+\d`)
 	binaryStart       = regexp.MustCompile(`^[^\n"]*\x00`)
@@ -60,8 +62,8 @@ func checkTextFormat(file string, head []byte, opts Options) error {
 
 	case binaryStart.Match(head):
 		return fmt.Errorf("%s is not text, because it starts with %.16q; if it is UTF-16, add --encoding utf-16le or "+
-			"utf-16be; if it is an archive, or not compressed with gzip, bzip2 or zstd, extract the data; "+
-			"otherwise convert it to CSV, JSON Lines or Parquet", file, head)
+			"--encoding utf-16be; if it is an archive, or has another compression than gzip, bzip2 or zstd, "+
+			"extract the data; otherwise convert it to CSV, JSON Lines or Parquet", file, head)
 
 	case jsonDocumentStart.Match(head):
 		// Versions of jq before 1.7 round long IDs without a warning.

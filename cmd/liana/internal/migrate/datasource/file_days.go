@@ -18,8 +18,8 @@ import (
 // totalsBatch is the number of totals that checkStoredTotals reads at once.
 const totalsBatch = 500
 
-const totalsChoices = "use --totals keep to import only the days, or --totals sum to also write the sum of each " +
-	"vertex's days to its total, which that replaces unless the import has --add"
+const totalsChoices = "use --totals keep to import only the days; with --totals sum, the sum of a vertex's days " +
+	"replaces its total, or is added to it if the import has --add"
 
 func (f *counterFile) hasDays() bool { return slices.Contains(f.columns.roles, "day") }
 
@@ -30,8 +30,8 @@ func (f *counterFile) validateTotals() error {
 	switch totals := f.opts.Totals; {
 	case !slices.Contains([]string{"", "keep", "sum"}, totals):
 		return cli.Usagef("--totals: want keep or sum, got %q", totals)
-	case totals != "" && !f.hasDays():
-		return cli.Usagef("--totals: applies only to a file with the role day in --columns")
+	case totals == "keep" && !f.hasDays():
+		return cli.Usagef("--totals: keep applies only to a file with the role day in --columns")
 	case f.writesTotals() && !f.Seekable():
 		return cli.Usagef("the days of standard input cannot be added up; save it to a file, " +
 			"or use --totals keep to leave the totals as they are")

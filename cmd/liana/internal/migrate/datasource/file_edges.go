@@ -52,10 +52,6 @@ func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(
 	if err := s.compile(time.Now()); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	if opts.TimeZone == "" && s.hasLocalTimes() {
-		file.columns.notices = append(file.columns.notices,
-			"the dates have no time zone; assuming UTC (see --time-zone)")
-	}
 	file.logNotices()
 	return s, nil
 }
@@ -132,6 +128,11 @@ func (f *edgeFile) ambiguities(ctx context.Context) ([]string, error) {
 	ambiguities, err := f.columnAmbiguities(ctx)
 	if err != nil {
 		return nil, err
+	}
+
+	// If an answer depends on the zone, the rows are rejected instead.
+	if f.opts.TimeZone == "" && f.hasLocalTimes() && (f.mapping == nil || f.mapping.zoneUser == "") {
+		f.logf("the dates have no time zone; assuming UTC (see --time-zone)")
 	}
 
 	hasExpiry := slices.ContainsFunc(f.columns.roles, func(r string) bool { return strings.HasPrefix(r, "expire_at") })

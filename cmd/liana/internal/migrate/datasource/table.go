@@ -27,6 +27,7 @@ type TableOptions struct {
 	Where        string
 	KeyColumns   []string
 	TimeZone     string
+	TimeFormat   string `json:",omitempty"`
 	DefaultTime  string
 	Allow1970    bool
 	AllowDamaged bool
@@ -73,7 +74,7 @@ func (o *TableOptions) IgnoredKeys() (keys []string) {
 
 	// The zone also applies to the dates in a condition.
 	if o.Where == "" && !slices.ContainsFunc(o.sqlColumns, func(c sqltable.Column) bool { return c.IsTime }) {
-		keys = append(keys, "time_zone")
+		keys = append(keys, "time_zone", "time_format")
 	}
 	return keys
 }
@@ -106,6 +107,13 @@ func (o *TableOptions) Compile(now time.Time) error {
 		if o.Mapping.zone, err = parseTimeZone(o.TimeZone, asKeys); err != nil {
 			return err
 		}
+	}
+	o.Mapping.format = dateFormat(o.TimeFormat)
+	if o.TimeFormat != "" && o.TimeZone == "" {
+		return cli.Usagef("time_format: also give the zone of the dates, as in time_zone: UTC")
+	}
+	if err := o.Mapping.format.validate(asKeys); err != nil {
+		return err
 	}
 
 	var roles []string
@@ -401,7 +409,6 @@ type tableRows struct {
 	page     []sqltable.Row
 	lastPage bool
 	text     bytes.Buffer
-	times    timeParser
 }
 
 func (r *tableRows) Next(ctx context.Context) (Row, error) {
@@ -453,8 +460,7 @@ func (r *tableRows) isInvalidTime(field []byte) bool {
 		return true
 	}
 
-	r.times.unit, r.times.zone = timeUnits["time"], r.table.opts.Mapping.zone
-	micros, err := r.times.parse(field)
+	micros, err := r.table.opts.Mapping.newTimeParser(timeUnits["time"]).parse(field)
 	return err == nil && micros <= 0
 }
 

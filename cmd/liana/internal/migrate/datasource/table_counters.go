@@ -185,8 +185,9 @@ func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
 		return out, nil
 	}
 
-	times := timeParser{unit: timeUnits["time"], zone: cmp.Or(r.source.opts.Mapping.zone, time.UTC)}
-	p := periodParser{schema: r.source.schema, times: &times, syntax: asKeys}
+	times := r.source.opts.Mapping.newTimeParser(timeUnits["time"])
+	times.zone = cmp.Or(times.zone, time.UTC)
+	p := periodParser{schema: r.source.schema, times: times, syntax: asKeys}
 	fields := r.current.Fields
 	r.source.setValue(out.Counter, fields[1:])
 	err = p.setDay(&out, string(fields[len(fields)-1]))

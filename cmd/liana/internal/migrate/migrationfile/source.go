@@ -67,6 +67,7 @@ func tableFields(s *Source, o *datasource.TableOptions) map[string]any {
 		"label":          &o.Mapping.Label,
 		"vertex_type":    &o.VertexType,
 		"time_zone":      &o.TimeZone,
+		"time_format":    &o.TimeFormat,
 		"default_time":   &o.DefaultTime,
 		"duplicates":     &s.Duplicates,
 		"ignore_columns": (*commaList)(&o.IgnoreColumns),

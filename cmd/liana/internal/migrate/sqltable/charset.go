@@ -67,7 +67,7 @@ func (t *Table) holdable(ctx context.Context, filters ...Filter) (kept []Filter,
 // accepts reports whether PostgreSQL can compare a column with a value.
 func (t *Table) accepts(ctx context.Context, column int, value string) (bool, error) {
 	switch t.types[column] {
-	case "INT2", "INT4", "INT8", "NUMERIC", "UUID", "BYTEA": // lookupArgument checks these.
+	case "INT2", "INT4", "INT8", "NUMERIC", "FLOAT4", "FLOAT8", "UUID", "BYTEA": // lookupArgument checks these.
 		return true, nil
 	}
 	holdsText := t.collations[column] != ""
