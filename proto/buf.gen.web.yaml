@@ -7,7 +7,6 @@ plugins:
   - local: ["go", "run", "github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.35.0"]
     out: ../server/internal/web/routes
     opt: [standalone=true, module=github.com/lianadb/liana/proto/liana]
-  - local: ["go", "run", "github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv2@v2.35.0"]
-    out: ../server/internal/web
+  - local: ["go", "run", "./protoc-gen-openapi"]
+    out: ../server/internal/web/static
     strategy: all
-    opt: [allow_merge=true, merge_file_name=openapi, json_names_for_fields=false, openapi_configuration=openapi.yaml]

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -18,25 +17,37 @@ type operation struct {
 
 	OperationID, Description string
 	Parameters               []struct {
-		Name, In, Default string
-		Required          bool
-		Example           string `json:"x-example"`
-		Schema            struct{ Example json.RawMessage }
+		Name, In string
+		Required bool
+		Example  any
+	}
+	RequestBody apiBody
+	Responses   map[string]apiBody
+}
+
+type apiBody struct {
+	Content map[string]struct {
+		Schema  *apiSchema
+		Example json.RawMessage
 	}
 }
 
 // request returns the request that Swagger UI sends if the user changes nothing.
 func (op *operation) request(t *testing.T, baseURL string) *http.Request {
+	return op.requestWith(t, baseURL, op.RequestBody.Content["application/json"].Example)
+}
+
+// requestWith is like request, but replaces the body.
+func (op *operation) requestWith(t *testing.T, baseURL string, body []byte) *http.Request {
 	path, query, header := op.path, url.Values{}, http.Header{}
-	var body []byte
+	if body != nil {
+		header.Set("Content-Type", "application/json")
+	}
 	for _, p := range op.Parameters {
-		switch value := cmp.Or(p.Example, p.Default); {
-		case p.In == "body":
-			body = p.Schema.Example
-			header.Set("Content-Type", "application/json")
-		case value == "" && p.Required:
+		switch value := fmt.Sprint(p.Example); {
+		case p.Example == nil && p.Required:
 			t.Errorf("%s: the required parameter %s has no example", op.OperationID, p.Name)
-		case value == "":
+		case p.Example == nil:
 		case p.In == "path":
 			path = strings.Replace(path, "{"+p.Name+"}", url.PathEscape(value), 1)
 		case p.In == "query":
@@ -59,10 +70,11 @@ func send(t *testing.T, req *http.Request) (status int, body string) {
 	return resp.StatusCode, string(checked(io.ReadAll(resp.Body))(t))
 }
 
-func fetchOperations(t *testing.T, baseURL string) map[string]*operation {
+func fetchOperations(t *testing.T, baseURL string) (map[string]*operation, apiSchemas) {
 	status, text := send(t, checked(http.NewRequest(http.MethodGet, baseURL+"/openapi.json", nil))(t))
 	var doc struct {
-		Paths map[string]map[string]*operation
+		Paths      map[string]map[string]*operation
+		Components struct{ Schemas apiSchemas }
 	}
 	if err := json.Unmarshal([]byte(text), &doc); err != nil || len(doc.Paths) == 0 {
 		t.Fatalf("/openapi.json: status %d, %v: %.200s", status, err, text)
@@ -74,11 +86,11 @@ func fetchOperations(t *testing.T, baseURL string) map[string]*operation {
 			byID[op.OperationID] = op
 		}
 	}
-	return byID
+	return byID, doc.Components.Schemas
 }
 
 // TestOpenAPIExamplesSucceed sends the example of every operation at /docs to a node with the
-// default configuration. The examples must work in any order.
+// default configuration. The examples must work in any order, and each response must match its schema.
 func TestOpenAPIExamplesSucceed(t *testing.T) {
 	t.Parallel()
 	// These examples cannot succeed here. Their descriptions must name the error.
@@ -91,13 +103,14 @@ func TestOpenAPIExamplesSucceed(t *testing.T) {
 	n := startNode(t, cfg)
 	checked(0, n.WaitReady(testContext(t)))(t)
 	baseURL := "http://" + n.Info().HTTPAddr
-	operations := fetchOperations(t, baseURL)
+	operations, schemas := fetchOperations(t, baseURL)
 	for id, op := range operations {
 		if strings.Contains(op.Description, "needs the edge that the example of POST /v1/edges adds") {
 			send(t, operations["Graph_AddEdge"].request(t, baseURL))
 		}
 		req := op.request(t, baseURL)
 		status, body := send(t, req)
+		schemas.checkResponse(t, op, status, body)
 		if req.Header.Get("Grpc-Timeout") != "" {
 			// An endless stream is valid if only its deadline ends it.
 			if last := body[max(0, strings.LastIndex(body, `{"error"`)):]; !strings.Contains(last, `"code":4,`) {
@@ -111,10 +124,13 @@ func TestOpenAPIExamplesSucceed(t *testing.T) {
 			}
 			continue
 		}
-		// Streams and batches report errors in the body of a successful response.
-		failed := strings.Contains(body, `{"error"`) || strings.Contains(body, `"errors":[{`)
-		if status != http.StatusOK || failed {
+		if hasFailed(status, body) {
 			t.Errorf("%s %s: got status %d: %s", req.Method, req.URL.RequestURI(), status, body)
 		}
 	}
+}
+
+// hasFailed also finds the errors that streams and batches report in the body of a successful response.
+func hasFailed(status int, body string) bool {
+	return status != http.StatusOK || strings.Contains(body, `{"error"`) || strings.Contains(body, `"errors":[{`)
 }

@@ -99,7 +99,7 @@ func (a *Adapter) Mount(mux *http.ServeMux) {
 	mux.Handle("/console/", a.CheckOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		a.cfg.Console.ServeHTTP(w, r.WithContext(withPeer(r)))
 	})))
-	mux.Handle("/openapi.json", a.CheckOrigin(openAPIHandler()))
+	mux.Handle("/openapi.json", a.CheckOrigin(docsFile("static/openapi.json")))
 	mux.Handle("GET /docs", docsFile("static/docs.html"))
 	mux.Handle("GET /docs/docs.js", docsFile("static/docs.js"))
 	mux.Handle("GET /docs/swagger-ui.css", swaggerUIFile("swagger-ui.css.gz", "text/css"))

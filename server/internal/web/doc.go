@@ -1,5 +1,5 @@
-// Package web serves the gRPC API as JSON over HTTP. It also serves the OpenAPI 2 document at
-// /openapi.json and Swagger UI at /docs. Every route needs an entry in examples.json.
+// Package web serves the gRPC API as JSON over HTTP. It also serves the OpenAPI document at
+// /openapi.json, which proto/protoc-gen-openapi generates, and Swagger UI at /docs.
 //
 // A request passes the host and origin checks, is authenticated, and has its body read. Generated
 // grpc-gateway code then builds the request message and invokes Config.Conn, so HTTP and gRPC share

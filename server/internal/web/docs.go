@@ -3,12 +3,11 @@ package web
 import (
 	"embed"
 	"net/http"
-	"sync"
 
 	swaggerui "github.com/swaggest/swgui/v5/static"
 )
 
-// docs holds the page that displays the OpenAPI document.
+// docs holds the OpenAPI document and the page that displays it.
 //
 //go:embed static
 var docs embed.FS
@@ -22,21 +21,6 @@ func docsFile(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Security-Policy", docsPolicy)
 		http.ServeFileFS(w, r, docs, name)
-	}
-}
-
-// openAPIHandler serves the OpenAPI document, which it builds for the first request.
-func openAPIHandler() http.HandlerFunc {
-	build := sync.OnceValues(buildOpenAPI)
-	return func(w http.ResponseWriter, _ *http.Request) {
-		doc, err := build()
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-			return
-		}
-		w.Header().Set("Content-Security-Policy", docsPolicy)
-		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(doc) // fails only if the client has disconnected
 	}
 }
 

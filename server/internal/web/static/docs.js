@@ -8,7 +8,7 @@ const rank = (name) => (first.includes(name) ? first.indexOf(name) : first.lengt
 const compare = (a, b) => rank(a) - rank(b) || a.localeCompare(b);
 const idOf = (operation) => operation.getIn(["operation", "operationId"]);
 
-SwaggerUIBundle({
+window.ui = SwaggerUIBundle({
   url: "/openapi.json",
   dom_id: "#api",
   validatorUrl: null, // keeps Swagger UI from contacting its online validator
