@@ -15,6 +15,7 @@ import lianadb.pb as pb
 import lianadb.rpc as rpc
 from lianadb._call import Call
 from lianadb._errors import BatchError, Code, InvalidError, LianaError, WrongClusterError, invalid, unavailable
+from lianadb._methods import SharedMethod, define_methods
 from lianadb._node import TLS
 from lianadb._observer import CallObserver, observe
 from lianadb._page import Page
@@ -63,19 +64,11 @@ class _Iteration[**P, T](Protocol):
 
 
 def _operation[**P, T](steps: Callable[Concatenate[Any, P], Steps[T]]) -> _Operation[P, T]:
-    @functools.wraps(steps)
-    def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
-        return self._run(steps(self, *args, **kwargs))
-
-    return cast("_Operation[P, T]", method)
+    return cast("_Operation[P, T]", SharedMethod(steps, iterates=False))
 
 
 def _iteration[**P, T](steps: Callable[Concatenate[Any, P], Items[T]]) -> _Iteration[P, T]:
-    @functools.wraps(steps)
-    def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
-        return self._iterate(steps(self, *args, **kwargs))
-
-    return cast("_Iteration[P, T]", method)
+    return cast("_Iteration[P, T]", SharedMethod(steps, iterates=True))
 
 
 def _seconds(duration: float | timedelta) -> float:
@@ -979,3 +972,7 @@ class AsyncClient(_BaseClient):
             return
         finally:
             steps.close()
+
+
+define_methods(Client, asynchronous=False)
+define_methods(AsyncClient, asynchronous=True)
