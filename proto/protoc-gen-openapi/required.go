@@ -17,7 +17,7 @@ var requiredFields = map[string][]string{
 	"Vertex":      {"type", "id"},
 	"VertexBatch": {"types"},
 
-	// The server rejects a request without these fields.
+	// Without these fields, a request fails or does nothing.
 	"AddEdgeRequest":          {"edge"},
 	"BatchCountEdgesRequest":  {"vertices", "lists"},
 	"BatchGetCountersRequest": {"counters"},

@@ -112,9 +112,17 @@ func (all apiSchemas) checkResponse(t *testing.T, op *operation, status int, bod
 // document calls the field required, and accept it otherwise.
 func TestOpenAPIRequiredFields(t *testing.T) {
 	t.Parallel()
-	// Other fields or values decide whether a request needs these fields.
-	conditional := []string{
-		"CONDITIONAL",
+	exceptions := []string{
+		// These fields have an alternative, or only another field requires them.
+		"CounterRefInput.key", "CounterRefInput.metric", "CounterRefInput.vertex", "DeleteVertexRequest.vertices",
+		"GetVertexJobRequest.vertices", "GetVerticesRequest.viewer", "HasEdgesRequest.src_ids",
+		"HideVertexRequest.vertices", "UnhideVertexRequest.vertices",
+		// The default values of these fields are valid, but not in these examples.
+		"Condition.absent", "EdgeList.direction", "ExportedCount.direction", "IntersectManyRequest.direction",
+		"ListKind.direction", "PutSchemaRequest.dry_run",
+		// Without these required fields, a request is an empty batch, which succeeds and does nothing.
+		"BatchCountEdgesRequest.vertices", "BatchGetCountersRequest.counters", "BatchIncrByRequest.increments",
+		"GetVerticesRequest.vertices", "IntersectManyRequest.vertices", "MutateEdgesRequest.mutations",
 	}
 
 	n := startNode(t, testConfig(t))
@@ -133,7 +141,7 @@ func TestOpenAPIRequiredFields(t *testing.T) {
 		var body any
 		checked(0, json.Unmarshal(content.Example, &body))(t)
 		schemas.walk(t, id, content.Schema, body, func(message map[string]any, schema, field string) {
-			if slices.Contains(conditional, schema+"."+field) {
+			if slices.Contains(exceptions, schema+"."+field) {
 				return
 			}
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -146,4 +147,19 @@ func TestDemoNeedsAdminKey(t *testing.T) {
 
 	n.Want("demo --likes 10"+asWriter, "error:.*admin")
 	n.Want("export edges"+asAdmin, "^src,type,dst,time,properties\n$")
+}
+
+func TestDemoHasRankingOfAPIReference(t *testing.T) {
+	text, err := os.ReadFile("../../../../../proto/protoc-gen-openapi/examples.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var examples map[string]struct{ Parameters struct{ Name string } }
+	if err := json.Unmarshal(text, &examples); err != nil {
+		t.Fatal(err)
+	}
+
+	s := clitest.StartNode(t, "")
+	runDemo(t, s, "--likes 100")
+	s.Want("ranking list", `(?m)^`+examples["Graph_GetRanking"].Parameters.Name+`\b`)
 }
