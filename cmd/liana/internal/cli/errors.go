@@ -1,17 +1,13 @@
 package cli
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -83,44 +79,6 @@ func Annotate(err error, text string) error {
 	proto := status.Convert(err).Proto()
 	proto.Message = text + ": " + proto.Message
 	return status.FromProto(proto).Err()
-}
-
-// statusPrefix matches the boilerplate that gRPC adds to the text of a wrapped status.
-var statusPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
-
-// PrintError prints err with the server's error details and, if possible, a hint.
-func (env *Env) PrintError(err error) {
-	st, ok := status.FromError(err)
-	if errors.Is(err, context.Canceled) || st.Code() == codes.Canceled {
-		env.Logf("error: interrupted")
-		return
-	}
-	if !ok || st.Code() == codes.OK {
-		env.Logf("error: %v", err)
-		return
-	}
-
-	message := st.Message()
-	if cause, ok := errors.AsType[*client.Error](err); ok {
-		message = strings.Replace(message, cause.Error(), cause.Message, 1) // The reason has its own line.
-	}
-	env.Logf("error: %s", statusPrefix.ReplaceAllString(message, ""))
-
-	info := ErrorInfo(err)
-	if info == nil {
-		env.Logf("  code: %s", st.Code())
-	} else {
-		env.Logf("  reason: %s", info.Reason)
-		for _, key := range []string{"field", "limit"} {
-			if value := info.Metadata[key]; value != "" {
-				env.Logf("  %s: %s", key, value)
-			}
-		}
-	}
-
-	if hint := env.Conn.hint(st, info); hint != "" {
-		env.Logf("hint: %s", hint)
-	}
 }
 
 // hint returns advice for errors whose message does not suggest a remedy for this program, or "".

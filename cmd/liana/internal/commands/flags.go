@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"io"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -24,6 +26,23 @@ func rejectRepeatedFlags(cmd *cobra.Command, args []string) (err error) {
 		return err
 	})
 	return err
+}
+
+func addFormatFlag(format *string, flags *pflag.FlagSet) {
+	flags.StringVarP(format, "output-format", "o", "table", "output format: table or json")
+}
+
+// wantsJSON reports whether an invalid command line selects JSON output. Cobra stops at the first mistake, so it
+// may not have seen the flag.
+func wantsJSON(args []string) bool {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	flags.SetOutput(io.Discard)
+
+	var format string
+	addFormatFlag(&format, flags)
+	_ = flags.Parse(args) // The caller reports the mistake.
+	return format == "json"
 }
 
 func addTLSFlags(f *cli.TLSOptions, flags *pflag.FlagSet) {

@@ -51,6 +51,10 @@ func Run(ctx context.Context, args []string, cfg Config) int {
 		return rejectRepeatedFlags(cmd, args)
 	})
 
+	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		addCompletions(root, env)
+	}
+
 	args = escapeNegativeArgs(root, args)
 	root.SetArgs(args)
 	root.SetIn(cfg.Stdin)
@@ -60,6 +64,7 @@ func Run(ctx context.Context, args []string, cfg Config) int {
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil && !started {
 		err = cli.Usagef("%v", err)
+		env.Out.JSON = wantsJSON(args)
 	}
 	return exitCode(env, cmd, err)
 }
@@ -84,7 +89,13 @@ A command that destroys more than one edge or counter asks first, unless you add
 it runs in the background or its standard input is not a terminal, so a script must add --yes.
 
 Exit codes: 0 success, 1 failure, 2 invalid usage, 3 skipped rows or an incomplete answer.
-The check, verify and status commands list their own exit codes.`,
+The check, verify and status commands list their own exit codes.
+
+With -o json, the last line of standard error describes a failure as {"error": {...}}. That object has
+a message and the exit_code. It also has the server's code, reason and metadata, a hint and a command
+for help, where they apply. Earlier lines are notes in plain text.
+
+Your shell can complete commands, flags and the names in the schema. See "liana completion --help".`,
 		Example: `  liana demo
   liana edge add user:42 like note:7
   liana edge count note:7 like --in
@@ -122,7 +133,7 @@ The check, verify and status commands list their own exit codes.`,
 			"for import, migrate, sync, backup, restore and cluster init, the default is 1m")
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
-	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
+	addFormatFlag(&format, flags)
 	addCommands(root, env)
 	return root
 }
@@ -223,22 +234,17 @@ func exitCode(env *cli.Env, cmd *cobra.Command, err error) int {
 		return 0
 	}
 
-	var exit *cli.ExitError
-	var usage *cli.UsageError
-	switch {
-	case errors.As(err, &exit):
-		if exit.Err != nil {
-			env.PrintError(exit.Err)
-		}
-		return exit.Code
-
-	case errors.As(err, &usage):
-		env.Logf("error: %v", err)
-		env.Logf("run '%s --help' for usage", cmd.CommandPath())
-		return cli.ExitUsage
-
-	default:
-		env.PrintError(err)
-		return cli.ExitFailed
+	code, help := cli.ExitFailed, ""
+	if exit, ok := errors.AsType[*cli.ExitError](err); ok {
+		code, err = exit.Code, exit.Err
+	} else if _, ok := errors.AsType[*cli.UsageError](err); ok {
+		code, help = cli.ExitUsage, cmd.CommandPath()+" --help"
 	}
+
+	if err != nil {
+		report := env.Report(err)
+		report.ExitCode, report.Help = code, help
+		report.Print(env.Console, env.Out.JSON)
+	}
+	return code
 }

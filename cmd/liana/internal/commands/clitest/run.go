@@ -59,6 +59,7 @@ func Run(args ...string) Result {
 
 // RunWith runs a command line in which a flag replaces an earlier one of the same name, so that a test
 // can vary a shared command line. It adds --yes to the commands in routineCommands, as a script would.
+// It converts an error in JSON to text, so that a test can expect the same words with each output format.
 func RunWith(cfg commands.Config, args ...string) Result {
 	cmd, _, _ := commands.NewRootCommand(new(cli.Env), cfg, nil).Find(args)
 	isRoutine := slices.Contains(routineCommands, strings.TrimPrefix(cmd.CommandPath(), "liana "))
@@ -80,7 +81,23 @@ func RunWith(cfg commands.Config, args ...string) Result {
 		}
 		groups, args = append(groups, args[:n]), args[n:]
 	}
-	return RunVerbatim(cfg, slices.Concat(groups...)...)
+
+	r := RunVerbatim(cfg, slices.Concat(groups...)...)
+	r.Stderr = withErrorAsText(r.Stderr)
+	return r
+}
+
+func withErrorAsText(stderr string) string {
+	var text strings.Builder
+	for line := range strings.Lines(stderr) {
+		var failure struct{ Error *cli.ErrorReport }
+		if json.Unmarshal([]byte(line), &failure) == nil && failure.Error != nil {
+			failure.Error.Print(cli.Console{Stderr: &text}, false)
+		} else {
+			text.WriteString(line)
+		}
+	}
+	return text.String()
 }
 
 // routineCommands need confirmation, but most tests use them only to change data. A bulk load is not among them. Use

@@ -3,6 +3,7 @@ package data
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -44,8 +45,8 @@ By default, the command prints every count and metric that the schema defines fo
 does not have to be created, so all values of an unused vertex are zero. A value that does not apply to
 the type of a vertex is also zero.
 
-JSON output has only the columns that flags select. docs/api.md describes its format under
-"Read a feed page".`,
+docs/api.md describes the JSON output under "Read a feed page". Its columns are in the order of the
+flags. Without such flags, the field "columns" names them.`,
 		Example: `  liana vertex get note:7
   liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
     --has like --metric views
@@ -100,6 +101,9 @@ JSON output has only the columns that flags select. docs/api.md describes its fo
 				env.Logf("the sum of %s is from %s until %s", f.sums[i], cli.FormatTime(c.GetRange().GetSince()),
 					cli.FormatTime(c.GetRange().GetUntil()))
 			}
+			if readsAll && env.Out.JSON {
+				return f.printJSONWithNames(env, resp)
+			}
 			return env.Out.Message(resp, func(w io.Writer) { f.print(w, req.GetVertices(), resp) })
 		},
 	}
@@ -140,11 +144,6 @@ func (f *vertexGetFlags) validate() error {
 
 // selectAll selects every edge list and metric that one of the vertices can have.
 func (f *vertexGetFlags) selectAll(ctx context.Context, env *cli.Env, vertices []*lianav1.Vertex) error {
-	if env.Out.JSON {
-		return cli.Usagef("the columns of JSON output have no names, so select them with --count or --metric, " +
-			"for example --count liked_by")
-	}
-
 	schema, err := env.FetchSchema(ctx)
 	if status.Code(err) == codes.PermissionDenied { // The API key is restricted to some edge types.
 		return cli.Annotate(err, selectValuesAdvice)
@@ -262,6 +261,25 @@ func (f *vertexGetFlags) parseListTops(flag string, values []string) (tops []*li
 		tops = append(tops, &lianav1.ListTop{List: list, Limit: f.limit})
 	}
 	return tops, err
+}
+
+// printJSONWithNames prints resp with the names of its columns, which the user has not chosen.
+func (f *vertexGetFlags) printJSONWithNames(env *cli.Env, resp *lianav1.GetVerticesResponse) error {
+	text, err := cli.MarshalJSON(resp)
+	if err != nil {
+		return err
+	}
+	var fields map[string]any
+	if err := json.Unmarshal(text, &fields); err != nil {
+		return err
+	}
+
+	// A nil slice would be printed as null.
+	fields["columns"] = map[string][]string{
+		"counts":  append([]string{}, f.counts...),
+		"metrics": append([]string{}, f.metrics...),
+	}
+	return env.Out.Value(fields, nil)
 }
 
 func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp *lianav1.GetVerticesResponse) {

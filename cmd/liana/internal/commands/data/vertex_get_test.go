@@ -24,6 +24,8 @@ func TestVertexGet(t *testing.T) {
 			`"metrics": [ { "values": [ "0", "1" ] } ], "viewer_edges": [ { "exists": [ true, false ]`},
 		{"vertex get user:42 note:1 --count like:out:note,liked_by", "user:42 1 0 note:1 0 2"},
 		{"vertex get note:1", "VERTEX LIKED_BY FAVORITED_BY PUBLISHED_BY VIEWS REPLIES SHARES note:1 2 0 0 0 0 0"},
+		{"vertex get note:1 -o json", `"columns": { "counts": [ "liked_by", "favorited_by", "published_by" ], ` +
+			`"metrics": [ "views", "replies", "shares" ] }, "counts": [ { "values": [ "2" ] }, { "values": [ "0" ] }`},
 		{"vertex get note:2 note:99", "SHARES note:2 0 1 0 1 0 0 note:99 0 0 0 0 0 0"},
 		{"vertex get user:43 comment:1", "VERTEX LIKE FAVORITE FOLLOW FOLLOWED_BY PUBLISHED LIKED_BY LIKES_RECEIVED " +
 			"user:43 1 1 0 0 0 0 0 comment:1 0 0 0 0 0 0 0"},
@@ -38,7 +40,6 @@ func TestVertexGet(t *testing.T) {
 		"note:1 --viewer user:42":         "--viewer requires --has",
 		"note:1 --count like:up":          "--count: want",
 		"note:1 --metric views --details": "--details requires --has",
-		"note:1 -o json":                  "select them with --count or --metric",
 		"nothing:1":                       "allowed: user, note, comment",
 	} {
 		r := clitest.Run(strings.Fields("vertex get --addr " + addr + " " + args)...)
