@@ -44,6 +44,10 @@ def on_page_markdown(markdown, page, config, files):
             log.warning("%s links to %s, which does not exist", page.file.src_uri, link[0])
         return config.extra["source_url"] + path
 
+    # The README of a package has absolute links, which also work on a registry.
+    root = "../" * page.file.src_uri.count("/")
+    markdown = markdown.replace("](" + config.extra["source_url"], "](" + root)
+
     markdown = RELATIVE_LINK.sub(resolve, indent_lists(markdown))
     return GENERATED.sub(lambda marker: (HERE / "generated" / marker[1]).read_text("utf-8"), markdown)
 
