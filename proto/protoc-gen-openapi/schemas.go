@@ -101,7 +101,8 @@ func (g *generator) object(fields []*protogen.Field, p place) *schema {
 		s.Properties = append(s.Properties, member{name, property})
 
 		// A response omits only the fields for which unset differs from the default value.
-		if isRequired(f) || (p == inResponse && !f.Desc.HasPresence()) {
+		alwaysSent := p == inResponse && !f.Desc.HasPresence()
+		if alwaysSent || isRequired(f) {
 			s.Required = append(s.Required, name)
 		}
 	}

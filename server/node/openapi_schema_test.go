@@ -39,7 +39,8 @@ func (all apiSchemas) walk(
 		types = []any{s.Type}
 	}
 	isType := func(want any) bool { return hasJSONType(value, want) }
-	if !slices.ContainsFunc(types, isType) || (s.Enum != nil && !slices.Contains(s.Enum, value)) {
+	outsideEnum := s.Enum != nil && !slices.Contains(s.Enum, value)
+	if outsideEnum || !slices.ContainsFunc(types, isType) {
 		t.Errorf("%s: %#v does not match the type %v %v", name, value, s.Type, s.Enum)
 		return
 	}
@@ -80,7 +81,10 @@ func hasJSONType(value, want any) bool {
 	case bool:
 		return want == "boolean"
 	case float64:
-		return want == "number" || (want == "integer" && value == math.Trunc(value))
+		if want == "integer" {
+			return value == math.Trunc(value)
+		}
+		return want == "number"
 	case []any:
 		return want == "array"
 	case map[string]any:

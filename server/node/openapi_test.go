@@ -44,7 +44,8 @@ func (op *operation) requestWith(t *testing.T, baseURL string, body []byte) *htt
 		header.Set("Content-Type", "application/json")
 	}
 	for _, p := range op.Parameters {
-		switch value := fmt.Sprint(p.Example); {
+		value := fmt.Sprint(p.Example)
+		switch {
 		case p.Example == nil && p.Required:
 			t.Errorf("%s: the required parameter %s has no example", op.OperationID, p.Name)
 		case p.Example == nil:

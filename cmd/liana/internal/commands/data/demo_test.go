@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -161,5 +162,8 @@ func TestDemoHasRankingOfAPIReference(t *testing.T) {
 
 	s := clitest.StartNode(t, "")
 	runDemo(t, s, "--likes 100")
-	s.Want("ranking list", `(?m)^`+examples["Graph_GetRanking"].Parameters.Name+`\b`)
+	name, rankings := examples["Graph_GetRanking"].Parameters.Name, strings.Fields(s.Run("ranking list"))
+	if !slices.Contains(rankings, name) {
+		t.Errorf("the example reads the ranking %q, but the demo has %v", name, rankings)
+	}
 }
