@@ -154,7 +154,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{"1,18446744073709551615,5,", "dst: id 18446744073709551615 is outside"},
 		{"-1,1,5,", `id "-1" is not an unsigned decimal number`},
 		{"x,1,5,", "not an unsigned decimal number"},
-		{" 1,1,5,", "have a wrapper"},
+		{`" 1",1,5,`, "have a wrapper"},
 		{",1,5,", "src: the id is empty"},
 		{"note:1,1,5,", "not an unsigned decimal number"},
 		{"1,2,0,", "the time is NULL, empty or zero"},
