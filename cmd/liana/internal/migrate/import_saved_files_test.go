@@ -134,8 +134,8 @@ func TestWhatASpreadsheetAddsStopsTheImport(t *testing.T) {
 	s.refuses(importPages, "page,views\n/b,100\n/c,50\n,150\n", "row of totals", "--where 'page!='")
 	s.refuses(importStars, "account,note\nann,1\nbob,1\n合计,2\n", "row of totals")
 	s.refuses(importDays+"--time-zone +08:00", "note,day,views\n3,"+daysAgoInChina(1)+",5\nTotal,,5\n", "row of totals")
-	s.refuses("import counters FILE --vertex-type note --metric views --columns vertex_id=note,value=views "+
-		"--periods-since 2020-01-01 --allow-empty-periods", "note,views\n3,100\n4,50\nTotal,150\n", "--where 'note!=Total'")
+	s.refuses("import counters FILE --vertex-type note --metric views --columns vertex_id=note,value=views",
+		"note,views\n3,100\n4,50\nTotal,150\n", "--where 'note!=Total'")
 
 	s.run(importPages+"--where page!=Total", totals).Prints(t, 0, "created 3")
 	s.run(importPages, "page,views\n/1,1\n/2,2\n/3,3\n").Prints(t, 0, "created 3")

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -20,8 +22,22 @@ const (
 )
 
 // checkFile reads a file as the import would, so that a file that stops the import has written nothing. It cannot
-// foresee the rows that the cluster rejects. file must come from datasource.ForCheck.
-func checkFile(ctx context.Context, file datasource.Source, opts Options, bar *cli.Progress) error {
+// foresee the rows that the cluster rejects. file must come from datasource.ForCheck, and searched is the target of
+// datasource.CheckTotals.
+func checkFile(
+	ctx context.Context, file datasource.Source, schema *graph.Schema, searched *datasource.Target, opts Options,
+	console cli.Console,
+) error {
+	bar := console.NewProgress("rows checked")
+	err := checkRows(ctx, datasource.CheckTotals(file, schema, opts.PeriodsSince, searched), opts, bar)
+	if err != nil && file.Info().HasCounters {
+		// A refused total ends the pass early. Report a fault of the file first, because it may change the remedy.
+		return cmp.Or(checkRows(ctx, file, opts, bar), err)
+	}
+	return err
+}
+
+func checkRows(ctx context.Context, file datasource.Source, opts Options, bar *cli.Progress) error {
 	defer bar.Clear()
 
 	rows, err := file.Rows(ctx, nil, 0)

@@ -2,7 +2,7 @@
 //
 // [Run] first reads a whole file without writing, because a retry could not undo what a wrong file has written.
 //
-// It then converts the rows to mutations and writes them with package load. About once per second it saves a
+// Run then converts the rows to mutations and writes them with package load. About once per second it saves a
 // checkpoint. A later run resumes from it only if the source and the mapping are the same, and if the cluster
 // still has the earlier rows (see cli.History). Otherwise it starts from the beginning. A run fails if the cluster
 // may have lost its rows meanwhile.

@@ -139,8 +139,7 @@ func Run(
 	}
 
 	if file != nil && r.checkpoint.Bookmark == nil { // The run that saved a checkpoint has checked the same file.
-		file = datasource.CheckTotals(file, first.Schema, opts.PeriodsSince, searched)
-		if err := checkFile(ctx, file, opts, console.NewProgress("rows checked")); err != nil {
+		if err := checkFile(ctx, file, first.Schema, searched, opts, console); err != nil {
 			return nil, err
 		}
 	}
@@ -354,6 +353,5 @@ func Preview(
 	if file == nil || preview.HasRejected() {
 		return preview, nil
 	}
-	file = datasource.CheckTotals(file, first.Schema, opts.PeriodsSince, nil)
-	return preview, checkFile(ctx, file, opts, console.NewProgress("rows checked"))
+	return preview, checkFile(ctx, file, first.Schema, nil, opts, console)
 }
