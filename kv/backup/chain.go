@@ -38,9 +38,9 @@ func (c Chain) Last() SegmentInfo { return c[len(c)-1] }
 
 // listSegments calls visit for each segment, and for the temporary files of unfinished ones.
 func (r *Repository) listSegments(ctx context.Context, visit func(name string, size int64, s SegmentInfo)) error {
-	return r.storage.List(ctx, ChangesDir, true, func(name string, size int64) error {
+	return r.storage.List(ctx, ChangesDir, true, func(name string, info FileInfo) error {
 		if s, ok := parseSegmentName(partialName.ReplaceAllString(name, "$1")); ok {
-			visit(name, size, s)
+			visit(name, info.Size, s)
 		}
 		return nil
 	})

@@ -64,7 +64,7 @@ var partialName = regexp.MustCompile(`^(.+)\.\d+\` + partSuffix + `$`)
 
 func (d *dirStorage) removePartialFiles() error {
 	ctx := context.Background()
-	remove := func(name string, _ int64) error {
+	remove := func(name string, _ FileInfo) error {
 		match := partialName.FindStringSubmatch(name)
 		if match == nil {
 			return nil
@@ -155,7 +155,7 @@ func (d *dirStorage) Remove(_ context.Context, name string) error {
 }
 
 func (d *dirStorage) List(
-	ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error,
+	ctx context.Context, dir string, recursive bool, visit func(name string, info FileInfo) error,
 ) error {
 	f, err := os.Open(filepath.Join(d.path, dir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -178,7 +178,7 @@ func (d *dirStorage) List(
 			}
 			name := path.Join(dir, e.Name())
 			if !e.IsDir() {
-				err = visit(name, e.Size())
+				err = visit(name, FileInfo{Size: e.Size()})
 			} else if recursive && name != lostAndFound {
 				err = d.List(ctx, name, true, visit)
 			}

@@ -16,7 +16,7 @@ const inventoryRunBytes = 8 << 20
 // both by digest on disk, so its memory does not depend on the size of the repository.
 //
 // A record's key is the first 24 bytes of the digest. Its data is the other 8 bytes, followed by a
-// recordKind. Its value is the size of the block's file.
+// recordKind and the file's storage class. Its value is the size of the block's file.
 type inventory struct {
 	repo   *Repository
 	sorter *extsort.Sorter
@@ -36,11 +36,11 @@ func (r *Repository) newInventory() *inventory {
 
 func (v *inventory) close() { v.sorter.Reset() }
 
-func (v *inventory) add(digest Digest, size int64, kind recordKind) error {
+func (v *inventory) add(digest Digest, file FileInfo, kind recordKind) error {
 	var data [9]byte
 	copy(data[:], digest[24:])
 	data[8] = byte(kind)
-	record := extsort.Record{Value: uint64(size), Data: data[:]}
+	record := extsort.Record{Value: uint64(file.Size), Data: append(data[:], file.Class...)}
 	for i := range record.Key {
 		record.Key[i] = binary.BigEndian.Uint64(digest[8*i:])
 	}
@@ -48,9 +48,9 @@ func (v *inventory) add(digest Digest, size int64, kind recordKind) error {
 }
 
 func (v *inventory) addFiles(ctx context.Context) error {
-	return v.repo.storage.List(ctx, BlocksDir, true, func(name string, size int64) error {
+	return v.repo.storage.List(ctx, BlocksDir, true, func(name string, info FileInfo) error {
 		if digest, ok := parseBlockName(name); ok {
-			return v.add(digest, size, kindFile)
+			return v.add(digest, info, kindFile)
 		}
 		return nil
 	})
@@ -69,7 +69,7 @@ func (v *inventory) addBackup(ctx context.Context, m *Manifest, kind recordKind)
 				return err
 			}
 			for _, b := range append(entries, index) {
-				if err := v.add(b.Digest, b.StoredBytes, kind); err != nil {
+				if err := v.add(b.Digest, FileInfo{Size: b.StoredBytes}, kind); err != nil {
 					return err
 				}
 			}
@@ -86,6 +86,7 @@ type blockState struct {
 	digest Digest
 	has    [3]bool
 	size   [3]int64
+	class  string // of the file
 }
 
 // each calls visit once for each block that is stored or referenced. Digests with the same sort key
@@ -108,6 +109,9 @@ func (v *inventory) each(visit func(blockState) error) error {
 
 		kind := record.Data[8]
 		b.digest, b.has[kind], b.size[kind] = digest, true, int64(record.Value)
+		if recordKind(kind) == kindFile {
+			b.class = string(record.Data[9:])
+		}
 		return nil
 	})
 	if err != nil {
@@ -120,17 +124,31 @@ func (v *inventory) each(visit func(blockState) error) error {
 	return visit(b)
 }
 
-func (v *inventory) checkRequired() error {
+// checkRequired returns an error if a required block is missing or archived. The name of a storage class does not
+// tell whether its files can be read, because stores use the same names differently. It therefore reads one
+// required block of each class.
+func (v *inventory) checkRequired(ctx context.Context) error {
+	readable := map[string]bool{"": true} // by class
 	return v.each(func(b blockState) error {
-		if b.has[kindRequirement] && b.size[kindRequirement] != b.size[kindFile] {
+		if !b.has[kindRequirement] {
+			return nil
+		}
+		if b.size[kindRequirement] != b.size[kindFile] {
 			return kv.Corruptionf("block %s/%s is missing or has the wrong size", v.repo.location, blockName(b.digest))
 		}
-		return nil
+		if readable[b.class] {
+			return nil
+		}
+
+		readable[b.class] = true
+		_, err := v.repo.storage.Read(ctx, blockName(b.digest), maxStored)
+		return err
 	})
 }
 
-// CheckStored returns kv.ErrCorruption unless every block of a backup has a file of the expected
-// size. It does not read the data blocks. For a large repository, it creates a file in os.TempDir.
+// CheckStored returns kv.ErrCorruption unless every block of a backup has a file of the expected size, and
+// another error if one is in an archive class. It reads only one data block of each storage class. For a large
+// repository, it creates a file in os.TempDir.
 func (r *Repository) CheckStored(ctx context.Context, m *Manifest) error {
 	v := r.newInventory()
 	defer v.close()
@@ -140,5 +158,5 @@ func (r *Repository) CheckStored(ctx context.Context, m *Manifest) error {
 	if err := v.addFiles(ctx); err != nil {
 		return err
 	}
-	return v.checkRequired()
+	return v.checkRequired(ctx)
 }

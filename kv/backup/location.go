@@ -49,7 +49,7 @@ func CheckContents(ctx context.Context, storage Storage, location string, mode M
 func findFile(
 	ctx context.Context, storage Storage, dir string, recursive bool, matches func(name string) bool,
 ) (found string, err error) {
-	err = storage.List(ctx, dir, recursive, func(name string, _ int64) error {
+	err = storage.List(ctx, dir, recursive, func(name string, _ FileInfo) error {
 		if !matches(name) {
 			return nil
 		}

@@ -192,7 +192,7 @@ func (v *inventory) addRetained(ctx context.Context, plan prunePlan) error {
 	if err := v.addFiles(ctx); err != nil {
 		return err
 	}
-	if err := v.checkRequired(); err != nil {
+	if err := v.checkRequired(ctx); err != nil {
 		return fmt.Errorf("checking the newest backup: %w", err)
 	}
 	return nil

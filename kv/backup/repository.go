@@ -41,13 +41,21 @@ type Storage interface {
 	Write(ctx context.Context, name string, content []byte) error
 	// Remove deletes a file.
 	Remove(ctx context.Context, name string) error
-	// List calls visit with the name and size of each file in dir, which is "" for the root. A missing
-	// directory has no files. List returns nil only if the listing was complete.
-	List(ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error) error
+	// List calls visit for each file in dir, which is "" for the root. A missing directory has no files.
+	// List returns nil only if the listing was complete.
+	List(ctx context.Context, dir string, recursive bool, visit func(name string, info FileInfo) error) error
 	// Sync makes all removals durable, and all files that have been written or read.
 	Sync() error
 	// Close releases the lock.
 	Close() error
+}
+
+// FileInfo describes a file in a listing.
+type FileInfo struct {
+	Size int64
+	// Class is the storage class of an object, or "" if the Storage has no classes. The files of an archive
+	// class are listed, but cannot be read.
+	Class string
 }
 
 // Mode is the access mode of a Storage.
@@ -209,7 +217,7 @@ func (r *Repository) Names(ctx context.Context) ([]string, error) {
 // baseNames returns the sorted base names of the files in dir whose full names match.
 func (r *Repository) baseNames(ctx context.Context, dir string, matches func(name string) bool) ([]string, error) {
 	var names []string
-	err := r.storage.List(ctx, dir, false, func(name string, _ int64) error {
+	err := r.storage.List(ctx, dir, false, func(name string, _ FileInfo) error {
 		if matches(name) {
 			names = append(names, path.Base(name))
 		}

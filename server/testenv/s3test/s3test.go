@@ -33,6 +33,8 @@ func Isolate(t *testing.T) {
 			t.Setenv(name, "")
 		}
 	}
+	t.Setenv("LIANA_S3_ADDRESSING_STYLE", "")
+
 	const closedPort = "http://127.0.0.1:1"
 	missing := filepath.Join(t.TempDir(), "missing")
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", missing)

@@ -68,10 +68,53 @@ func (c awsConfig) endpoint(ctx context.Context) (*url.URL, error) {
 		}
 	}
 	if ignore, _, _ := config.GetIgnoreConfiguredEndpoints(ctx, c.ConfigSources); ignore || text == "" {
-		// minio-go replaces this global host name with the endpoint of the bucket's region.
-		text = "https://s3.amazonaws.com"
+		return c.amazonEndpoint(ctx)
 	}
 	return parseEndpoint("AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL or the profile's endpoint_url", text)
+}
+
+// amazonEndpoint returns the endpoint of Amazon S3 that the region and the settings for FIPS and IPv6 select.
+func (c awsConfig) amazonEndpoint(ctx context.Context) (*url.URL, error) {
+	if !c.usesFIPS(ctx) {
+		return &url.URL{Scheme: "https", Host: globalHost}, nil
+	}
+	if c.region() == "" {
+		return nil, errors.New("AWS_USE_FIPS_ENDPOINT or the profile's use_fips_endpoint requires AWS_REGION")
+	}
+
+	service := "s3-fips."
+	if c.usesDualStack(ctx) {
+		service += "dualstack."
+	}
+	return &url.URL{Scheme: "https", Host: service + c.region() + ".amazonaws.com"}, nil
+}
+
+func (c awsConfig) usesFIPS(ctx context.Context) bool {
+	type setting interface {
+		GetUseFIPSEndpoint(context.Context) (aws.FIPSEndpointState, bool, error)
+	}
+	for _, source := range c.ConfigSources {
+		if source, ok := source.(setting); ok {
+			if state, found, _ := source.GetUseFIPSEndpoint(ctx); found {
+				return state == aws.FIPSEndpointStateEnabled
+			}
+		}
+	}
+	return false
+}
+
+func (c awsConfig) usesDualStack(ctx context.Context) bool {
+	type setting interface {
+		GetUseDualStackEndpoint(context.Context) (aws.DualStackEndpointState, bool, error)
+	}
+	for _, source := range c.ConfigSources {
+		if source, ok := source.(setting); ok {
+			if state, found, _ := source.GetUseDualStackEndpoint(ctx); found {
+				return state == aws.DualStackEndpointStateEnabled
+			}
+		}
+	}
+	return false
 }
 
 // credentialProvider makes the SDK's credentials available to minio-go.

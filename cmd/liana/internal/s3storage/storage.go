@@ -29,6 +29,11 @@ import (
 // but not a response that ends early.
 const maxReadAttempts = 3
 
+// errArchived is not damage in the sense of backup.IsDamage. The object can still be retrieved, so a prune must not
+// delete it, and a restore must not settle for older data.
+var errArchived = errors.New("the store has archived this object; remove the bucket's rule that archives current " +
+	"objects, and then retrieve the objects and make their class STANDARD, or back up to an empty location")
+
 // storage implements backup.Storage.
 type storage struct {
 	location  Location
@@ -85,8 +90,8 @@ func connect(ctx context.Context, location Location, timeout time.Duration) (*st
 		s.transport.TLSClientConfig.RootCAs = roots
 	}
 
-	s.client, err = minio.New(s.location.endpoint.Host,
-		&minio.Options{Creds: s.creds, Secure: secure, Transport: s.transport, Region: config.region()})
+	s.client, err = newClient(s.location, config.usesDualStack(ctx),
+		minio.Options{Creds: s.creds, Secure: secure, Transport: s.transport, Region: config.region()})
 	return s, err
 }
 
@@ -145,9 +150,12 @@ func (s *storage) Write(ctx context.Context, name string, content []byte) error 
 func (s *storage) putObject(ctx context.Context, name string, content []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
+
+	// Without TLS, minio-go would sign the content in chunks, which Aliyun OSS rejects. The signature still
+	// covers Content-MD5.
+	options := minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true}
 	_, err := s.client.PutObject(ctx, s.location.bucket, s.location.prefix+name, bytes.NewReader(content),
-		int64(len(content)),
-		minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true})
+		int64(len(content)), options)
 	return s.wrapError(ctx, "write", name, err)
 }
 
@@ -166,7 +174,7 @@ func (s *storage) removeObject(ctx context.Context, name string) error {
 }
 
 func (s *storage) List(
-	ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error,
+	ctx context.Context, dir string, recursive bool, visit func(name string, info backup.FileInfo) error,
 ) error {
 	if dir != "" {
 		dir += "/"
@@ -175,7 +183,7 @@ func (s *storage) List(
 		if name == "" || strings.HasSuffix(name, "/") {
 			return nil
 		}
-		return visit(name, info.Size)
+		return visit(name, backup.FileInfo{Size: info.Size, Class: info.StorageClass})
 	})
 }
 
@@ -219,6 +227,8 @@ func (s *storage) wrapError(ctx context.Context, operation, name string, err err
 		err = cause
 	case code == "NoSuchKey":
 		err = fs.ErrNotExist
+	case code == "InvalidObjectState":
+		err = errArchived
 	case code != "":
 		err = errors.New(s.redact(fmt.Sprintf("%s: %v", code, err)))
 	default:

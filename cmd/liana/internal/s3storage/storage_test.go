@@ -50,7 +50,7 @@ func connectTo(t *testing.T, prefix string) *storage {
 
 func objectNames(t *testing.T, s *storage) (names []string) {
 	t.Helper()
-	must(t, s.List(t.Context(), "", true, func(name string, _ int64) error {
+	must(t, s.List(t.Context(), "", true, func(name string, _ backup.FileInfo) error {
 		names = append(names, name)
 		return nil
 	}))

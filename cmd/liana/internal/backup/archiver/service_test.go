@@ -39,6 +39,7 @@ type world struct {
 
 	mu        sync.Mutex
 	files     map[string][]byte
+	archived  map[string]bool // by file name
 	listErr   error
 	verifyErr error // kv.ErrCorruption lasts until a full backup
 	cluster   string
@@ -57,7 +58,11 @@ func (w *world) locked(f func()) {
 }
 
 func (w *world) Read(_ context.Context, name string, _ int64) (content []byte, _ error) {
-	w.locked(func() { content = w.files[name] })
+	var isArchived bool
+	w.locked(func() { content, isArchived = w.files[name], w.archived[name] })
+	if isArchived {
+		return nil, errors.New("the store has archived this object")
+	}
 	if content == nil {
 		return nil, fs.ErrNotExist
 	}
@@ -74,12 +79,17 @@ func (w *world) Remove(_ context.Context, name string) error {
 	return nil
 }
 
-func (w *world) List(_ context.Context, dir string, _ bool, visit func(string, int64) error) (err error) {
+func (w *world) List(_ context.Context, dir string, _ bool, visit func(string, backup.FileInfo) error) (err error) {
 	var files map[string][]byte
-	w.locked(func() { files, err = maps.Clone(w.files), w.listErr })
+	var archived map[string]bool
+	w.locked(func() { files, archived, err = maps.Clone(w.files), w.archived, w.listErr })
 	for name, content := range files {
+		info := backup.FileInfo{Size: int64(len(content)), Class: "STANDARD"}
+		if archived[name] {
+			info.Class = "GLACIER"
+		}
 		if err == nil && strings.HasPrefix(name, dir) {
-			err = visit(name, int64(len(content)))
+			err = visit(name, info)
 		}
 	}
 	return err
@@ -526,5 +536,23 @@ func TestServiceFollowsTheLatestEpoch(t *testing.T) {
 		w.locked(func() { w.epoch = recovered })
 		w.awaitHealthy(5 * time.Minute)
 		w.wantBackups("a", 2)
+	})
+}
+
+// The service must not wait for its hourly read of all blocks.
+func TestArchivedBlockIsReported(t *testing.T) {
+	inWorld(t, func(w *world) {
+		index := indexFile(w.backups("a")[0])
+		data := w.file(backup.BlocksDir, 0)
+		if data == index {
+			data = w.file(backup.BlocksDir, 1)
+		}
+
+		w.locked(func() { w.archived = map[string]bool{data: true} })
+		w.awaitProblem(2*time.Minute, "has archived")
+
+		w.locked(func() { w.archived = nil })
+		w.awaitHealthy(5 * time.Minute)
+		w.wantBackups("a", 1)
 	})
 }

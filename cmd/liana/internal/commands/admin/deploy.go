@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/commands/admin/deploy"
+	"github.com/lianadb/liana/cmd/liana/internal/s3storage"
 	"github.com/lianadb/liana/server/shellword"
 )
 
@@ -87,7 +88,10 @@ It uses the role of its host, unless you pass --copy-s3-credentials.`,
 
 // s3Environment returns the variables of this process that the backup service gets, as NAME=VALUE.
 func s3Environment(s deploy.Settings, withCredentials bool) ([]string, error) {
-	names := []string{"AWS_REGION", "AWS_DEFAULT_REGION", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"}
+	names := []string{
+		"AWS_REGION", "AWS_DEFAULT_REGION", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3",
+		"AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT", s3storage.AddressingStyleEnv,
+	}
 	switch isS3 := s.BackupDir() == ""; {
 	case !isS3 && withCredentials:
 		return nil, cli.Usagef("--copy-s3-credentials requires a --backup-location that starts with s3://")

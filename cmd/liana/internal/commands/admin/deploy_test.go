@@ -31,6 +31,15 @@ func TestDeployCopiesS3CredentialsOnlyOnRequest(t *testing.T) {
 		t.Errorf("got %q, want the region without the credentials", env)
 	}
 
+	for name, value := range map[string]string{
+		"LIANA_S3_ADDRESSING_STYLE": "virtual", "AWS_USE_FIPS_ENDPOINT": "true", "AWS_USE_DUALSTACK_ENDPOINT": "true",
+	} {
+		t.Setenv(name, value)
+		if _, env := deployInit(); !strings.Contains(env, name) {
+			t.Errorf("got %q, want %s", env, name)
+		}
+	}
+
 	r, env := deployInit("--copy-s3-credentials")
 	if !strings.Contains(env, "s3cr") || strings.Contains(r.Stdout+r.Stderr, "s3cr") {
 		t.Errorf("got %q and the output %+v, want the credentials only in the file", env, r)
