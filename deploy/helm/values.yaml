@@ -76,6 +76,8 @@ storage:
   memory: 4Gi
   # The percentage of that memory for lianad --memory. The rest is for the kernel's file cache.
   memoryPercent: 50
+  # Go ignores the request. Without a limit, a pod sizes its compactions and concurrent queries for all
+  # cores of its Kubernetes node. If other busy pods share that node, set a limit.
   cpu: {request: "2", limit: ""}
   volume:
     # A later change needs extra steps, which `helm upgrade` prints.
@@ -138,14 +140,15 @@ networkPolicy:
 
 # The backup service. It archives all changes, and creates, verifies and prunes backups.
 #
-# For restore and undo, the storage pods also get endpoint, region and credentialsSecret, and
-# serviceAccountName unless they have their own. If the bucket needs env or secretMounts, set those
-# under storage too.
+# For restore and undo, the storage pods also get endpoint, region, addressingStyle and
+# credentialsSecret, and serviceAccountName unless they have their own. If the bucket needs env or
+# secretMounts, set those under storage too.
 backup:
   enabled: false
   location: "" # s3://BUCKET/PREFIX
   endpoint: "" # empty selects Amazon S3
   region: ""
+  addressingStyle: "" # virtual or path; see "Store backups in S3" in docs/backup.md
   interval: 24h # longest time between backups
   retain: 168h # how far back the cluster stays recoverable
   maxChanges: 50000000 # change log records after which a backup is created early

@@ -43,6 +43,19 @@ func TestHelmChartRendersValues(t *testing.T) {
 			unwanted: []string{"us-east-1"},
 		},
 		{values: "full.yaml", template: "gateway.yaml", unwanted: []string{"AWS_", `"s3"`, "clusterIP: None"}},
+		{
+			values: "full.yaml", template: "gateway.yaml",
+			want: []string{"grpc, appProtocol: tls", "http, appProtocol: tls"},
+		},
+		{
+			values: "full.yaml", template: "storage.yaml",
+			want: []string{"grpc, appProtocol: tls", "http, appProtocol: tls"},
+		},
+		{values: "minimal.yaml", template: "gateway.yaml", unwanted: []string{"appProtocol"}},
+		{
+			values: "full.yaml", template: "backup.yaml", set: "backup.addressingStyle=virtual",
+			want: []string{"LIANA_S3_ADDRESSING_STYLE"},
+		},
 		{values: "full.yaml", template: "backup.yaml", want: []string{"--retain=1s"}, unwanted: []string{"admin"}},
 		{
 			values: "full.yaml", template: "configmap.yaml",

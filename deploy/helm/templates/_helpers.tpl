@@ -90,6 +90,11 @@ securityContext: {{ toJson .Values.securityContext }}
     items: [{key: {{ index . 2 | quote }}, path: {{ index . 3 }}}]
 {{- end }}
 
+{{/* liana.appProtocol continues the map of a client port. Istio takes the names grpc and http to mean plaintext. */}}
+{{- define "liana.appProtocol" -}}
+{{- if .Values.tls.clientSecret }}, appProtocol: tls{{ end -}}
+{{- end }}
+
 {{/* liana.bucketEnv is the YAML list of the variables with which the liana command finds the backups. */}}
 {{- define "liana.bucketEnv" -}}
 {{- with .Values.backup.endpoint }}
@@ -97,6 +102,9 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- end }}
 {{- with .Values.backup.region }}
 - {name: AWS_REGION, value: {{ quote . }}}
+{{- end }}
+{{- with .Values.backup.addressingStyle }}
+- {name: LIANA_S3_ADDRESSING_STYLE, value: {{ quote . }}}
 {{- end }}
 {{- end }}
 

@@ -10,9 +10,9 @@ spec:
   selector:
     {{- include "liana.selector" (list . "gateway") | nindent 4 }}
   ports:
-    - {name: grpc, port: 7400, targetPort: grpc}
-    - {name: http, port: 7401, targetPort: http}
-    - {name: resp, port: 7402, targetPort: resp}
+    - {name: grpc, port: 7400, targetPort: grpc{{ include "liana.appProtocol" . }}}
+    - {name: http, port: 7401, targetPort: http{{ include "liana.appProtocol" . }}}
+    - {name: resp, port: 7402, targetPort: resp{{ include "liana.appProtocol" . }}}
 ---
 apiVersion: apps/v1
 kind: Deployment

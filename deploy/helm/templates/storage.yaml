@@ -12,8 +12,8 @@ spec:
   selector:
     {{- include "liana.selector" (list . "storage") | nindent 4 }}
   ports:
-    - {name: grpc, port: 7400, targetPort: grpc}
-    - {name: http, port: 7401, targetPort: http}
+    - {name: grpc, port: 7400, targetPort: grpc{{ include "liana.appProtocol" . }}}
+    - {name: http, port: 7401, targetPort: http{{ include "liana.appProtocol" . }}}
     - {name: peer, port: 7403, targetPort: peer}
 ---
 apiVersion: apps/v1
