@@ -233,7 +233,7 @@ func TestKafkaPermissions(t *testing.T) {
 	waitForError(t, s, "describe Kafka topic "+broker.Topic+": TOPIC_AUTHORIZATION_FAILED")
 	broker.Grant(t, broker.Topic, kmsg.ACLOperationDescribe)
 	broker.Grant(t, checkpoints, kmsg.ACLOperationWrite)
-	waitForError(t, s, "create Kafka topic "+checkpoints+" with cleanup.policy=compact: TOPIC_AUTHORIZATION_FAILED")
+	waitForError(t, s, "create Kafka topic "+checkpoints+": TOPIC_AUTHORIZATION_FAILED")
 	broker.Grant(t, checkpoints, kmsg.ACLOperationCreate)
 	waitForError(t, s, "read Kafka topic "+checkpoints+": TOPIC_AUTHORIZATION_FAILED")
 	broker.Grant(t, checkpoints, kmsg.ACLOperationRead)

@@ -69,33 +69,62 @@ func explainConnectError(err error) error {
 // exist. It copies the replication factor, because Kafka's default of 1 would let one broker stop the sink.
 func ensureCheckpointTopic(ctx context.Context, client *kgo.Client, events topicInfo) (topicInfo, error) {
 	name := events.name + CheckpointSuffix
-	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Topics = []kmsg.CreateTopicsRequestTopic{{
-		Topic:             name,
-		NumPartitions:     1,
-		ReplicationFactor: int16(events.replicas),
-		// Every new Writer reads the whole topic, and Kafka never compacts the active segment.
-		Configs: []kmsg.CreateTopicsRequestTopicConfig{
-			{Name: "cleanup.policy", Value: new("compact")}, {Name: "segment.bytes", Value: new("1048576")},
-		},
-	}}
-
 	for delay := time.Duration(0); ; delay = 100 * time.Millisecond {
 		topic, err := describeTopic(ctx, client, name)
 		if !errors.Is(err, kerr.UnknownTopicOrPartition) {
 			return topic, err
 		}
 
-		resp, err := req.RequestWith(ctx, client)
-		if err == nil && len(resp.Topics) == 1 {
-			err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
-		}
+		err = createCheckpointTopic(ctx, client, name, events.replicas)
 		if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
-			return topic, fmt.Errorf("create Kafka topic %s with cleanup.policy=compact: %w", name, err)
+			return topic, fmt.Errorf("create Kafka topic %s: %w", name, err)
 		}
 
 		time.Sleep(delay) // Other brokers learn about a new topic with a delay.
 	}
+}
+
+// createCheckpointTopic creates a compacted topic. Every new Writer reads the whole topic, and Kafka never compacts
+// the active segment, so it asks for small segments. If the broker's policy forbids those, it asks for the smallest
+// that Confluent Cloud allows, and then accepts the broker's defaults.
+func createCheckpointTopic(ctx context.Context, client *kgo.Client, name string, replicas int) (err error) {
+	type settings = []kmsg.CreateTopicsRequestTopicConfig
+	for _, segments := range []settings{
+		{{Name: "segment.bytes", Value: new("1048576")}},
+		{{Name: "segment.bytes", Value: new("52428800")}, {Name: "segment.ms", Value: new("14400000")}},
+		nil,
+	} {
+		err = createTopic(ctx, client, kmsg.CreateTopicsRequestTopic{
+			Topic:             name,
+			NumPartitions:     1,
+			ReplicationFactor: int16(replicas),
+			Configs:           append(settings{{Name: "cleanup.policy", Value: new("compact")}}, segments...),
+		})
+		if !errors.Is(err, kerr.PolicyViolation) && !errors.Is(err, kerr.InvalidConfig) {
+			break
+		}
+	}
+	return err
+}
+
+// createTopic includes the broker's message in its error, because only that names a violated rule.
+func createTopic(ctx context.Context, client *kgo.Client, topic kmsg.CreateTopicsRequestTopic) error {
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = []kmsg.CreateTopicsRequestTopic{topic}
+	resp, err := req.RequestWith(ctx, client)
+	if err != nil {
+		return err
+	}
+	if len(resp.Topics) != 1 {
+		return fmt.Errorf("the response has %d topics", len(resp.Topics))
+	}
+
+	result := resp.Topics[0]
+	err = kerr.ErrorForCode(result.ErrorCode)
+	if err != nil && result.ErrorMessage != nil {
+		return fmt.Errorf("%w The broker says: %s", err, *result.ErrorMessage)
+	}
+	return err
 }
 
 // checkpointLog reads and writes the checkpoints of one event topic.
@@ -145,7 +174,27 @@ func openCheckpointLog(ctx context.Context, client *kgo.Client, topic string) (*
 
 // refresh reads all checkpoints that were stored before the call. It returns sink.ErrConflict if a
 // topic has been replaced.
+//
+// Each step has its own timeout. A topic with large segments can take long to read, and the next Writer would
+// have to start again.
 func (l *checkpointLog) refresh(ctx context.Context) error {
+	if err := withTimeout(ctx, l.checkTopics); err != nil {
+		return err
+	}
+	if err := l.readToEnd(ctx); err != nil {
+		return fmt.Errorf("read Kafka topic %s: %w", l.checkpoints.name, err)
+	}
+	return withTimeout(ctx, l.checkPolicies)
+}
+
+func withTimeout(ctx context.Context, step func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return step(ctx)
+}
+
+// checkTopics returns sink.ErrConflict if a topic has been replaced.
+func (l *checkpointLog) checkTopics(ctx context.Context) error {
 	for _, topic := range []topicInfo{l.events, l.checkpoints} {
 		switch now, err := describeTopic(ctx, l.client, topic.name); {
 		case err != nil:
@@ -154,10 +203,7 @@ func (l *checkpointLog) refresh(ctx context.Context) error {
 			return sink.ErrConflict
 		}
 	}
-	if err := l.readToEnd(ctx); err != nil {
-		return fmt.Errorf("read Kafka topic %s: %w", l.checkpoints.name, err)
-	}
-	return l.checkPolicies(ctx)
+	return nil
 }
 
 // checkPolicies returns an error if the cleanup.policy of a topic lets Kafka remove records unnoticed.
@@ -215,20 +261,28 @@ func (l *checkpointLog) readToEnd(ctx context.Context) error {
 		l.next, err = l.offset(ctx, startOffset)
 	}
 	for err == nil && l.next < end {
-		fetches := l.client.PollFetches(ctx)
-		err = fetches.Err()
-		for r := range fetches.RecordsAll() {
-			l.next = r.Offset + 1
-			if err := l.apply(r); err != nil {
-				return fmt.Errorf("offset %d: %w", r.Offset, err)
-			}
-		}
+		err = withTimeout(ctx, l.readMore)
 	}
 	return err
 }
 
+// readMore waits for records and applies them.
+func (l *checkpointLog) readMore(ctx context.Context) error {
+	fetches := l.client.PollFetches(ctx)
+	for r := range fetches.RecordsAll() {
+		l.next = r.Offset + 1
+		if err := l.apply(r); err != nil {
+			return fmt.Errorf("offset %d: %w", r.Offset, err)
+		}
+	}
+	return fetches.Err()
+}
+
 // offset returns the start or end offset of the checkpoints.
 func (l *checkpointLog) offset(ctx context.Context, timestamp int64) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+
 	offsets, err := l.offsets(ctx, topicInfo{name: l.checkpoints.name, partitions: 1}, timestamp)
 	if err != nil {
 		return 0, err

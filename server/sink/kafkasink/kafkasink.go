@@ -49,7 +49,8 @@ const (
 const CheckpointSuffix = "-checkpoints"
 
 const (
-	// callTimeout limits each method call. It is long enough for Kafka to elect new partition leaders.
+	// callTimeout limits each method call, or each step of one that reads all checkpoints. It is long enough for
+	// Kafka to elect new partition leaders.
 	callTimeout = 30 * time.Second
 	// requestRetryTimeout limits the retries of a request that does not produce records.
 	requestRetryTimeout = 5 * time.Second
@@ -134,8 +135,6 @@ func (w *writer) Saved() graph.Position { return w.saved.Position }
 func (w *writer) Close() { w.client.Close() }
 
 func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	if err := w.log.refresh(ctx); err != nil {
 		return nil, err
 	}
@@ -152,8 +151,6 @@ func (w *writer) MarkStarted(context.Context, uint32, string) error { return nil
 func (w *writer) Started(context.Context, uint32, string) (bool, error) { return false, nil }
 
 func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	err := w.log.refresh(ctx)
 	return w.log.lastGeneration, err
 }
