@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/url"
 	"time"
 
 	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
@@ -75,11 +76,14 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	// OpenTelemetry supports only a process-wide error handler.
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("failed to export traces", "error", err) }))
 
-	opts := []otlptracegrpc.Option{otlptracegrpc.WithEndpoint(cfg.Endpoint), otlptracegrpc.WithTimeout(exportTimeout)}
-	if !cfg.TLS {
-		opts = append(opts, otlptracegrpc.WithInsecure())
+	// The scheme overrides that of OTEL_EXPORTER_OTLP_ENDPOINT, which could otherwise turn TLS off. Explicit
+	// credentials would also do that, but they would replace the certificates that the environment names.
+	endpoint := url.URL{Scheme: "http", Host: cfg.Endpoint}
+	if cfg.TLS {
+		endpoint.Scheme = "https"
 	}
-	exporter, err := otlptracegrpc.New(context.Background(), opts...)
+	exporter, err := otlptracegrpc.New(context.Background(),
+		otlptracegrpc.WithEndpointURL(endpoint.String()), otlptracegrpc.WithTimeout(exportTimeout))
 	if err != nil {
 		return nil, fmt.Errorf("tracing: %w", err)
 	}
