@@ -100,15 +100,7 @@ func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply,
 		}
 	}
 
-	cmds, err := pipe.Exec(ctx)
-	if err != nil && !slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool { return cmd.Err() != nil }) {
-		// If the handshake fails, for example because of a wrong password, go-redis sets neither a
-		// result nor an error on the commands.
-		for _, cmd := range cmds {
-			cmd.SetErr(err)
-		}
-	}
-
+	_, _ = pipe.Exec(ctx) // Each command has its own error.
 	for j, i := range indexes {
 		replies[i] = sent[j].reply(len(calls[i].keys))
 	}

@@ -76,13 +76,18 @@ func redisOptions(c RedisConfig, key string, host Host) (redis.UniversalOptions,
 		return redis.UniversalOptions{}, ConfigError{err}
 	}
 
-	dial := redis.NewDialer(&redis.Options{DialTimeout: time.Second, TLSConfig: tlsConfig})
+	addrs := server.SplitList(c.Addrs)
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		options := redis.Options{DialTimeout: time.Second, TLSConfig: redisTLSConfig(tlsConfig, addrs, addr)}
+		return redis.NewDialer(&options)(ctx, network, addr)
+	}
 	if host.Dial != nil {
 		dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return host.Dial(ctx, addr) }
 	}
 
+	// The client has no name, because some managed services block the command CLIENT.
 	return redis.UniversalOptions{
-		Addrs:            server.SplitList(c.Addrs),
+		Addrs:            addrs,
 		MasterName:       c.SentinelMaster,
 		IsClusterMode:    c.Cluster,
 		DB:               c.Database,
@@ -90,7 +95,6 @@ func redisOptions(c RedisConfig, key string, host Host) (redis.UniversalOptions,
 		Password:         password,
 		SentinelUsername: c.SentinelUsername,
 		SentinelPassword: sentinelPassword,
-		ClientName:       "liana",
 		TLSConfig:        tlsConfig,
 		Dialer:           redislimit.Dialer(dial, maxRedisReplyBytes),
 		DialTimeout:      time.Second,
