@@ -134,9 +134,14 @@ func (sc schemaCodec) checkFilterNames(req *pb.WatchRequest, current schemaCodec
 	return nil
 }
 
+// maxErrorToken limits the length of the resume token in an error. A token grows with the number of shards, and
+// gRPC sends an error in its headers, of which Java and many proxies accept only 4 or 8 KiB. Without the token, a
+// client resumes from its last response, which has the same one.
+const maxErrorToken = 2 << 10
+
 // watchErrorMetadata returns the key-value pairs that a client needs to resume a failed watch.
 func watchErrorMetadata(err error, token string) (pairs []string) {
-	if token != "" {
+	if token != "" && len(token) <= maxErrorToken {
 		pairs = append(pairs, "resume_token", token)
 	}
 	if trimmed, ok := errors.AsType[*graph.TrimmedError](err); ok {
