@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -40,7 +39,7 @@ func (m *loadMeter) run(ctx context.Context, shards Shards, period time.Duration
 	// The first periods are short, because read replicas are not placed until the shards are measured.
 	for d := min(time.Second, period); wait.Sleep(ctx, d) == nil; d = min(2*d, period) {
 		after := readUsage(shards)
-		m.latest.Store(new(loadBetween(before, after, runtime.GOMAXPROCS(0))))
+		m.latest.Store(new(loadBetween(before, after, usableCores())))
 		before = after
 	}
 }
@@ -74,16 +73,16 @@ func readUsage(shards Shards) nodeUsage {
 }
 
 // loadBetween returns the load between two readings of a process that may use the given number of cores.
-func loadBetween(before, after nodeUsage, cores int) nodeLoad {
+func loadBetween(before, after nodeUsage, cores float64) nodeLoad {
 	load := nodeLoad{shards: map[uint32]*peerv1.ShardLoad{}}
 	seconds := after.time.Sub(before.time).Seconds()
 	if before.machineIdle > 0 {
 		// The machine's idle time accounts for other processes. Each apply thread counts as a whole core
 		// even while it waits for the disk.
 		used := (after.processCPU - before.processCPU) / seconds
-		idle := max(0, min(float64(cores)-used, (after.machineIdle-before.machineIdle)/seconds))
+		idle := max(0, min(cores-used, (after.machineIdle-before.machineIdle)/seconds))
 		load.cpu = catalog.CPU{Used: used, Idle: idle}
-		load.spareCores = max(0, min(idle, float64(cores-len(after.shards))))
+		load.spareCores = max(0, min(idle, cores-float64(len(after.shards))))
 	}
 	for id, u := range after.shards { // any order: fills a map
 		if old, ok := before.shards[id]; ok && old.Descriptor == u.Descriptor {

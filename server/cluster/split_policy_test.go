@@ -297,13 +297,15 @@ func TestBusyShareOfApplyThread(t *testing.T) {
 func TestSpareCores(t *testing.T) {
 	for _, test := range []struct {
 		name             string
-		cores, replicas  int
+		cores            float64
+		replicas         int
 		used, idle, want float64
 	}{
 		{"large machine", 16, 1, 3, 13, 13},
 		{"idle machine with two cores", 2, 1, 0, 2, 1},
 		{"other processes fill the machine", 16, 1, 1, 0.5, 0.5},
 		{"container on a large machine", 4, 1, 3.5, 60, 0.5},
+		{"container at a fractional limit", 2.5, 1, 2.5, 60, 0},
 		{"apply threads wait for the disk", 8, 9, 1, 7, 0},
 	} {
 		before := nodeUsage{time: time.Unix(0, 0), processCPU: 5, machineIdle: 7}
