@@ -543,12 +543,12 @@ func TestServiceFollowsTheLatestEpoch(t *testing.T) {
 func TestArchivedBlockIsReported(t *testing.T) {
 	inWorld(t, func(w *world) {
 		index := indexFile(w.backups("a")[0])
-		data := w.file(backup.BlocksDir, 0)
-		if data == index {
-			data = w.file(backup.BlocksDir, 1)
-		}
-
-		w.locked(func() { w.archived = map[string]bool{data: true} })
+		w.locked(func() {
+			w.archived = map[string]bool{}
+			for name := range w.files {
+				w.archived[name] = strings.HasPrefix(name, backup.BlocksDir) && name != index
+			}
+		})
 		w.awaitProblem(2*time.Minute, "has archived")
 
 		w.locked(func() { w.archived = nil })
