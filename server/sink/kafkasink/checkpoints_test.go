@@ -109,6 +109,8 @@ func TestRefusedTopicShowsBrokerMessage(t *testing.T) {
 func TestLargeCheckpointTopicIsReadToItsEnd(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
 		broker, destination := startBroker(t)
+		defer time.Sleep(time.Minute) // The broker cannot close while it delays a fetch.
+
 		first, err := destination.Open(t.Context(), 0)
 		must(t, err)
 		defer first.Close()
@@ -139,9 +141,5 @@ func TestLargeCheckpointTopicIsReadToItsEnd(t *testing.T) {
 		if elapsed := time.Since(start); elapsed <= callTimeout {
 			t.Errorf("the read took only %v on the fake clock, so it has not tested the timeout", elapsed)
 		}
-
-		second.Close()
-		first.Close()
-		time.Sleep(time.Minute) // The broker's last sleep must end before the test does.
 	})
 }
