@@ -105,6 +105,12 @@ func arityError(name string) string {
 const maxEcho = 128
 
 func unknownCommandError(args [][]byte) string {
+	// Redisson takes "ERR unknown command" for the reply of an old server, and sends its script again forever.
+	switch name := lower(truncate(args[0], maxEcho)); name {
+	case "eval", "eval_ro", "evalsha", "evalsha_ro", "script":
+		return "ERR " + strings.ToUpper(name) + " is not supported: Liana does not run scripts"
+	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "ERR unknown command '%s', with args beginning with: ", truncate(args[0], maxEcho))
 	for left, i := maxEcho, 1; i < len(args) && left > 0; i++ {
