@@ -44,7 +44,7 @@ services:
       redis: {condition: service_healthy}
 
   redis:
-    image: redis:7
+    image: redis:8
     restart: unless-stopped
     command: >-
       redis-server --save '' --appendonly no --repl-diskless-load swapdb --maxmemory 256mb

@@ -31,6 +31,17 @@ test-race: ## Run the tests of the concurrent core with the race detector (TEST_
 	$(RARE_GC) $(RACE) $(GOTEST) $(TEST_BUILD) $(RACE_FLAGS) -short -p 2 -parallel 4 -timeout 1h $(TEST_FLAGS) \
 	  $(RACE_PKGS)
 
+# The tests run the first redis-server on the PATH.
+.PHONY: test-redis-versions
+test-redis-versions: ## Test the cache and the sink with the newest Redis and Valkey (TEST_FLAGS)
+	@.ci/deps
+	@dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && export PATH="$$dir:$$PATH" && \
+	for name in newest-redis-server valkey-server; do \
+	  program=$$(command -v $$name) && ln -sf "$$program" "$$dir/redis-server" && "$$program" --version && \
+	  $(FULL_TEST) -p 2 -parallel 4 -skip '^TestKafka|/kafka' ./cache/rediscache ./server/sink && \
+	  $(FULL_TEST) -run Redis ./server/node || exit; \
+	done
+
 .PHONY: lianabench-test
 lianabench-test:
 	$(MAKE) -C $(LIANABENCH) test test-units

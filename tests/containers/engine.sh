@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts Docker on the test host, and builds two images. pause:local has BusyBox, and redis:7 stands in for the
+# Starts Docker on the test host, and builds two images. pause:local has BusyBox, and redis:8 stands in for the
 # official image.
 . "$(dirname "$0")/lib.sh"
 
@@ -20,11 +20,11 @@ daemon dockerd --storage-driver overlay2 --exec-opt native.cgroupdriver=cgroupfs
 await docker info
 
 stand_in pause:local
-stand_in redis:7 redis-server redis-cli
+stand_in redis:8 redis-server redis-cli
 
 # Like the official image, the stand-in accepts remote clients.
-docker build --quiet --tag redis:7 - <<'EOF'
-FROM redis:7
+docker build --quiet --tag redis:8 - <<'EOF'
+FROM redis:8
 ENTRYPOINT ["/bin/sh", "-c", "exec \"$@\" --protected-mode no", "-"]
 CMD ["redis-server"]
 EOF

@@ -62,7 +62,7 @@ type redisScripts struct {
 func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisServer, error) {
 	binary, err := mode.program()
 	if err != nil {
-		return nil, fmt.Errorf("the server is not installed (run .ci/deps --bench): %w", err)
+		return nil, fmt.Errorf("the server is not installed (run .ci/deps): %w", err)
 	}
 	version, err := exec.CommandContext(ctx, binary, "--version").Output()
 	if err != nil {
