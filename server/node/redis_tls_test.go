@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -36,8 +37,8 @@ func TestCertificateOfAnnouncedRedisAddress(t *testing.T) {
 			if err == nil {
 				conn.Close()
 			}
-			if (err == nil) != (test.wantErr == "") || err != nil && !strings.Contains(err.Error(), test.wantErr) {
-				t.Errorf("got the error %v, want %q", err, test.wantErr)
+			if want := cmp.Or(test.wantErr, "<nil>"); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got the error %v, want %s", err, want)
 			}
 		})
 	}

@@ -68,7 +68,10 @@ var owners = []owner{
 		},
 		[]string{"server/sink", "cmd/...", "tests/..."},
 	},
-	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"}, []string{"server/sink"}},
+	{
+		"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"},
+		[]string{"server/sink", "server/sink/kafkasink"},
+	},
 	{
 		"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/migrate/sqltable"},
 		[]string{"cmd/liana/..."},
