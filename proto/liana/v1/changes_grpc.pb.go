@@ -32,9 +32,9 @@ type ChangesClient interface {
 	//
 	// Delivery is at least once, and changes with the same source vertex arrive in order. The stream
 	// continues across leader changes, replica moves and splits. If it fails, the error metadata
-	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading,
-	// CHANGES_TRIMMED if the requested changes are no longer retained, and WRONG_CLUSTER if the resume
-	// token is from another cluster.
+	// contains a `resume_token`, unless that exceeds 2 KiB. The reason is SLOW_WATCHER if the client
+	// stopped reading, CHANGES_TRIMMED if the requested changes are no longer retained, and
+	// WRONG_CLUSTER if the resume token is from another cluster.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
@@ -75,9 +75,9 @@ type ChangesServer interface {
 	//
 	// Delivery is at least once, and changes with the same source vertex arrive in order. The stream
 	// continues across leader changes, replica moves and splits. If it fails, the error metadata
-	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading,
-	// CHANGES_TRIMMED if the requested changes are no longer retained, and WRONG_CLUSTER if the resume
-	// token is from another cluster.
+	// contains a `resume_token`, unless that exceeds 2 KiB. The reason is SLOW_WATCHER if the client
+	// stopped reading, CHANGES_TRIMMED if the requested changes are no longer retained, and
+	// WRONG_CLUSTER if the resume token is from another cluster.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedChangesServer()
 }
