@@ -53,7 +53,10 @@ func TestStalledLeaderServesNoStaleReads(t *testing.T) {
 				resp, err := stalled.graph.CountEdges(briefly(), &pb.CountEdgesRequest{
 					Vertex: note(1), Type: "like", Direction: pb.Direction_IN,
 				})
-				if err == nil && resp.GetCount() != 2 || err != nil && !isTransient(err) {
+				if err != nil && isTransient(err) {
+					return
+				}
+				if err != nil || resp.GetCount() != 2 {
 					t.Errorf("got %d likes and the error %v, want 2 likes or a transient error", resp.GetCount(), err)
 				}
 			})

@@ -10,7 +10,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/text/encoding"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -78,7 +77,7 @@ func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
 	}
 	defer file.Close()
 
-	lines := bufio.NewScanner(cli.DecodeText(file, encoding.Nop))
+	lines := bufio.NewScanner(cli.DecodeText(file))
 	for n := 1; lines.Scan(); n++ {
 		line := strings.TrimSpace(lines.Text())
 		if line == "" {

@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -192,10 +191,13 @@ func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, 
 		fmt.Fprintln(w, "dry run: nothing was imported")
 	})
 
-	if err == nil && preview.HasRejected() {
-		err = &cli.ExitError{Code: cli.ExitPartial}
+	if err != nil {
+		return err
 	}
-	return cmp.Or(printErr, err)
+	if printErr == nil && preview.HasRejected() {
+		return &cli.ExitError{Code: cli.ExitPartial}
+	}
+	return printErr
 }
 
 // NewImportCommand returns the command "liana import".

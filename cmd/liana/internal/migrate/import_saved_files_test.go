@@ -86,7 +86,8 @@ func TestFileIsCheckedBeforeTheFirstWrite(t *testing.T) {
 	}
 
 	for _, flags := range []string{"", "--mode bulk --yes"} {
-		s.refuses(importLikes+flags, likes.String()+"x,1\n1,y\n", "nothing was written", "line 3001: src", "line 3002: dst")
+		s.refuses(importLikes+flags, likes.String()+"x,1\n1,y\n",
+			"nothing was written", "line 3001: src", "line 3002: dst")
 	}
 	s.run(importLikes+"--policy skip", likes.String()+"x,1\n").Prints(t, clitest.ExitPartial, "created 3000")
 }
@@ -114,8 +115,10 @@ func TestEncodingIsDecidedOnce(t *testing.T) {
 	for _, flags := range []string{"", "--policy skip"} {
 		s.refuses(importStars+flags, file, "not valid UTF-8", `gb18030 (Chinese, including GBK): "张三"`)
 	}
-	s.refuses(importStars+"--columns src=用户,dst=笔记", "\xd3\xc3\xbb\xa7,\xb1\xca\xbc\xc7\r\nann,2\r\n", "not valid UTF-8")
-	s.refuses(importStars+"--ignore-columns by", "account,note,by\n\xd0\xa1\xc7\xbf,1,"+thirdName+"\n", "not valid UTF-8")
+	s.refuses(importStars+"--columns src=用户,dst=笔记", "\xd3\xc3\xbb\xa7,\xb1\xca\xbc\xc7\r\nann,2\r\n",
+		"not valid UTF-8")
+	s.refuses(importStars+"--ignore-columns by", "account,note,by\n\xd0\xa1\xc7\xbf,1,"+thirdName+"\n",
+		"not valid UTF-8")
 
 	s.run(importStars+"--encoding gb18030", file).Prints(t, 0, "created 3")
 	s.run("edge list note:1 star --in", "").Prints(t, 0, "小强", "叶平", "张三")
@@ -244,11 +247,13 @@ func TestOtherTextFilesHaveByteOrderMarks(t *testing.T) {
 	s := startSavedFiles(t)
 	utf16 := func(ascii string) string { return "\xff\xfe" + strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
 
-	for i, list := range []string{"\ufeffuser:11\r\nuser:12\r\n", utf16("user:21\r\nuser:22\r\n"), "user:31 \n user:32\n"} {
+	lists := []string{"\ufeffuser:11\r\nuser:12\r\n", utf16("user:21\r\nuser:22\r\n"), "user:31 \n user:32\n"}
+	for i, list := range lists {
 		s.run("vertex hide --vertices-file FILE", list).Expect(t, 0)
 		s.run("vertex hidden", "").Prints(t, 0, fmt.Sprintf("user:%d1", i+1), fmt.Sprintf("user:%d2", i+1))
 	}
-	s.run("vertex hide --vertices-file FILE", "account:\xd5\xc5\n").Expect(t, clitest.ExitUsage, "save the file as UTF-8")
+	s.run("vertex hide --vertices-file FILE", "account:\xd5\xc5\n").
+		Expect(t, clitest.ExitUsage, "save the file as UTF-8")
 
 	s.run("schema put FILE --dry-run", utf16(savedFilesSchema)).Prints(t, 0, "unchanged")
 	s.run("edge add user:1 rating note:1 --label 0.5", "").Expect(t, 0)

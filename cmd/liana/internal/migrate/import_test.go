@@ -235,7 +235,8 @@ func TestImportPolicyStop(t *testing.T) {
 	}
 
 	// A stream cannot be checked in advance.
-	r = clitest.RunWith(commands.Config{Stdin: strings.NewReader("1,1\n1,2\n\n1,x\n")}, clitest.ImportArgs(addr, "-")...)
+	stream := commands.Config{Stdin: strings.NewReader("1,1\n1,2\n\n1,x\n")}
+	r = clitest.RunWith(stream, clitest.ImportArgs(addr, "-")...)
 	r.Expect(t, clitest.ExitFailed, "stopped at a bad row (all earlier rows were imported)", "line 4: dst: ")
 	if r.Stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
 		t.Errorf("got %q", r.Stdout)

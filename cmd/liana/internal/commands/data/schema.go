@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/text/encoding"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
@@ -151,7 +150,7 @@ func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool
 
 func readFileOrStdin(stdin io.Reader, path string) ([]byte, error) {
 	if path == "-" {
-		return io.ReadAll(cli.DecodeText(stdin, encoding.Nop))
+		return io.ReadAll(cli.DecodeText(stdin))
 	}
 	return cli.ReadText(path)
 }

@@ -145,7 +145,8 @@ func Open(name string, stdin io.Reader, opts Options) (*File, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 
-	if f.Format != Delimited && (opts.Delimiter != "" || opts.Quoting != "" || opts.Comment != "" || opts.SkipLines > 0) {
+	describesText := opts.Delimiter != "" || opts.Quoting != "" || opts.Comment != "" || opts.SkipLines > 0
+	if f.Format != Delimited && describesText {
 		err := errors.New(
 			"--delimiter, --quoting, --comment and --skip-lines do not apply to JSON Lines or Parquet; omit them")
 		return nil, errors.Join(err, f.Close())

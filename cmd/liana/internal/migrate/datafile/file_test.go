@@ -184,15 +184,23 @@ func TestDelimitedConventions(t *testing.T) {
 			text: "a,1\nb,\x81\n", opts: Options{Encoding: "shift_jis"},
 			want: []string{"a+1", "rejected: not valid shift_jis"},
 		},
-		"spaces":                        {text: " 1 ,\t2\u3000\n \n , \n\"\",\"\"\n \"3\" , 4\n", want: twoRows},
-		"quoted spaces":                 {text: "\" a \", NULL \n b, \n", want: []string{" a +<null>", "b+"}},
-		"spaces in a dump":              {text: "a \t b\n", opts: Options{Quoting: "backslash"}, want: []string{"a + b"}},
-		"rows end with a delimiter":     {text: "1,2\n3,4,\n3,4,\n1,2,x\n", want: []string{"1+2", "3+4", "3+4", "rejected: 3 fields"}},
-		"one row ends with a delimiter": {text: "1,2\n3,4\n3,4\n1,234,\n", want: []string{"1+2", "3+4", "3+4", "rejected: 3 fields"}},
-		"header ends with a delimiter":  {text: "1,2,\n3,4\n", want: []string{"rejected: 3 fields", "3+4"}},
-		"title":                         {text: "a \"title; of, sorts\n\n1|2\n3|4\n", opts: Options{SkipLines: 1}, want: twoRows},
-		"bzip2":                         {text: string(bzip2Data), want: twoRows},
-		"zstd":                          {text: string(encoder.EncodeAll([]byte("1,2\n3,4\n"), nil)), want: twoRows},
+		"spaces":        {text: " 1 ,\t2\u3000\n \n , \n\"\",\"\"\n \"3\" , 4\n", want: twoRows},
+		"quoted spaces": {text: "\" a \", NULL \n b, \n", want: []string{" a +<null>", "b+"}},
+		"spaces in a dump": {
+			text: "a \t b\n", opts: Options{Quoting: "backslash"}, want: []string{"a + b"},
+		},
+		"rows end with a delimiter": {
+			text: "1,2\n3,4,\n3,4,\n1,2,x\n", want: []string{"1+2", "3+4", "3+4", "rejected: 3 fields"},
+		},
+		"one row ends with a delimiter": {
+			text: "1,2\n3,4\n3,4\n1,234,\n", want: []string{"1+2", "3+4", "3+4", "rejected: 3 fields"},
+		},
+		"header ends with a delimiter": {text: "1,2,\n3,4\n", want: []string{"rejected: 3 fields", "3+4"}},
+		"title": {
+			text: "a \"title; of, sorts\n\n1|2\n3|4\n", opts: Options{SkipLines: 1}, want: twoRows,
+		},
+		"bzip2": {text: string(bzip2Data), want: twoRows},
+		"zstd":  {text: string(encoder.EncodeAll([]byte("1,2\n3,4\n"), nil)), want: twoRows},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, err := openTemp(t, c.text, c.opts)

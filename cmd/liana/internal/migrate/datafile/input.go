@@ -145,7 +145,7 @@ func (in *input) start(r io.Reader) error {
 		return err
 	}
 	in.encoding = name
-	data, head, readErr := peek(cli.DecodeText(data, e))
+	data, head, readErr := peek(cli.DecodeTextAs(data, e))
 
 	in.data = data
 	in.head = bytes.Clone(head)

@@ -1,7 +1,6 @@
 package datasource
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -88,8 +87,11 @@ func openDataFile(
 		logf:   logf,
 	}
 	f.columns, err = resolveColumns(file, kind, opts.Columns, opts.Header)
-	if err != nil || !f.columns.selection.Header && opts.Header == nil {
-		err = cmp.Or(kind.checkTitle(file, opts), err)
+	foundNoHeader := err == nil && opts.Header == nil && !f.columns.selection.Header
+	if err != nil || foundNoHeader {
+		if titleErr := kind.checkTitle(file, opts); titleErr != nil {
+			err = titleErr
+		}
 	}
 	if err == nil {
 		err = f.columns.addConditions(file, opts.Where)

@@ -121,7 +121,8 @@ func (c *columnCheck) judge() error {
 		for i, id := range row.ids {
 			// Small values often add up by chance, but the name of a total has no digits.
 			isOnlyID := len(row.ids) == 1 || len(id) > 0
-			if totalsName.Match(id) || isSum && isOnlyID && !bytes.ContainsFunc(id, unicode.IsDigit) {
+			isNamedSum := isSum && isOnlyID && !bytes.ContainsFunc(id, unicode.IsDigit)
+			if isNamedSum || totalsName.Match(id) {
 				return c.file.errRowOfTotals(row.number, c.ids[i].field, id)
 			}
 		}

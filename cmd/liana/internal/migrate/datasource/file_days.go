@@ -119,7 +119,9 @@ func (f *counterFile) checkStoredTotals(ctx context.Context, target Target) (amb
 			return nil, err
 		}
 
-		req := &lianav1.BatchGetCountersRequest{Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
+		req := &lianav1.BatchGetCountersRequest{
+			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+		}
 		for _, total := range totals {
 			req.Counters = append(req.Counters, total.Ref)
 		}

@@ -57,6 +57,7 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 		}
 
 		index, err := findColumn(file.Names, name)
+		isMissing := index < 0 && file.Format != datafile.JSONLines // Later lines of JSON may have the key.
 		if file.Format == datafile.Delimited && !c.selection.Header {
 			n, _ := strconv.Atoi(name)
 			if n < 1 || n > c.selection.Width {
@@ -64,7 +65,7 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 					c.selection.Width, name)
 			}
 			index = n - 1
-		} else if err != nil || index < 0 && file.Format != datafile.JSONLines { // Later lines may have a key.
+		} else if err != nil || isMissing {
 			return cli.Usagef("--where: the file does not have exactly one column %q; its columns are %s",
 				name, quoteAll(file.Names))
 		} else if index >= 0 {

@@ -63,7 +63,8 @@ func (f *dataFile) columnAmbiguities(ctx context.Context) ([]string, error) {
 	var remaining []*unmappedColumn
 	for i, column := range unmapped {
 		index := selection.Columns[first+i].Index
-		isUnnamed := f.Format == datafile.Delimited && (!selection.Header || index >= len(f.Names) || f.Names[index] == "")
+		hasName := selection.Header && index < len(f.Names) && f.Names[index] != ""
+		isUnnamed := f.Format == datafile.Delimited && !hasName
 		if isUnnamed && !column.inWhere && slices.Equal(column.values, []string{`""`}) {
 			c.selection.Blank = append(c.selection.Blank, index)
 		} else {

@@ -47,7 +47,9 @@ func TestTimeFormats(t *testing.T) {
 			"Sun Nov 06 01:30:00 PDT 2022": "2022-11-06T08:30:00Z",
 			"Sun Nov 06 01:30:00 PST 2022": "2022-11-06T09:30:00Z",
 		}},
-		{"time", "UTC", "%a %b %d %T %z %Y", map[string]string{"Thu Feb 03 04:05:06 +0100 2022": "2022-02-03T03:05:06Z"}},
+		{"time", "UTC", "%a %b %d %T %z %Y", map[string]string{
+			"Thu Feb 03 04:05:06 +0100 2022": "2022-02-03T03:05:06Z",
+		}},
 		{"time", "+08:00", "%m/%d/%Y %I:%M %p", map[string]string{
 			"3/4/2022 9:05 PM":     "2022-03-04T13:05:00Z",
 			"2022-07-03T04:05:06Z": "2022-07-03T04:05:06Z",

@@ -1,7 +1,6 @@
 package importer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +31,9 @@ func checkFile(
 	err := checkRows(ctx, datasource.CheckTotals(file, schema, opts.PeriodsSince, searched), opts, bar)
 	if err != nil && file.Info().HasCounters {
 		// A refused total ends the pass early. Report a fault of the file first, because it may change the remedy.
-		return cmp.Or(checkRows(ctx, file, opts, bar), err)
+		if err := checkRows(ctx, file, opts, bar); err != nil {
+			return err
+		}
 	}
 	return err
 }

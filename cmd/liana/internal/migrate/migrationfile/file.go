@@ -21,7 +21,6 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v4"
-	"golang.org/x/text/encoding"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
@@ -108,7 +107,7 @@ func readDocument(path string) (*yaml.Node, error) {
 	}
 	defer f.Close()
 
-	text, err := io.ReadAll(io.LimitReader(cli.DecodeText(f, encoding.Nop), maxFileBytes+1))
+	text, err := io.ReadAll(io.LimitReader(cli.DecodeText(f), maxFileBytes+1))
 	if err != nil {
 		return nil, err
 	}
