@@ -1,8 +1,8 @@
 package datadir
 
 import (
-	"crypto/rand"
 	"bytes"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"

@@ -149,7 +149,7 @@ times of day, each row instead counts in the period that contains it. The sum of
 becomes its total. If the vertex already has another total, choose with --totals. Days that the metric
 does not keep count only in the total.
 
-A sum is written whole or not at all, so --policy skip can omit a row of one only if its ID is invalid.
+A sum is written whole or not at all, so an invalid row stops such an import even with --policy skip.
 
 A total without days counts in no period. The import stops at one if its metric would answer a window
 that omits a part of it. If you have the days, set periods.since in the schema to the first one, import

@@ -98,11 +98,12 @@ func TestSumIsWrittenWholeOrNotAtAll(t *testing.T) {
 	file := func(second string) string { return "page,day,views\n/a,1,800\n" + second + "\n/a,3,900\n" }
 
 	for _, policy := range []string{"stop", "skip"} {
-		s.refuses(command+"--policy "+policy, file(`/a,2,"1,234"`), "nothing was written", "line 3", "all of its rows")
-		s.refuses(command+"--policy "+policy, file(`/a,2,1,234`), "nothing was written", "line 3", "all of its rows")
+		for _, bad := range []string{`/a,2,"1,234"`, "/a,2,1,234", "undefined,2,1234"} {
+			s.refuses(command+"--policy "+policy, file(bad), "nothing was written", "line 3", "all of its rows")
+		}
 	}
 
-	s.run(command+"--policy skip", file("/a,2,1234\nundefined,2,5")).Expect(t, clitest.ExitPartial)
+	s.run(command+"--where page!=undefined", file("/a,2,1234\nundefined,2,5")).Expect(t, 0)
 	s.want("counter get page:/a views", "2934")
 }
 
@@ -115,6 +116,7 @@ func TestEncodingIsDecidedOnce(t *testing.T) {
 	for _, flags := range []string{"", "--policy skip"} {
 		s.refuses(importStars+flags, file, "not valid UTF-8", `gb18030 (Chinese, including GBK): "张三"`)
 	}
+	s.refuses(importStars, "account,note,\n"+thirdName+",1,\n", "not valid UTF-8")
 	s.refuses(importStars+"--columns src=用户,dst=笔记", "\xd3\xc3\xbb\xa7,\xb1\xca\xbc\xc7\r\nann,2\r\n",
 		"not valid UTF-8")
 	s.refuses(importStars+"--ignore-columns by", "account,note,by\n\xd0\xa1\xc7\xbf,1,"+thirdName+"\n",
@@ -135,6 +137,10 @@ func TestWhatASpreadsheetAddsStopsTheImport(t *testing.T) {
 	s.refuses(importPages, totals, "row of totals", "--where 'page!=Total'")
 	s.refuses(importPages, "page,views\n/b,100\n/c,50\nAll pages,150\n", "row of totals", "--where 'page!=All pages'")
 	s.refuses(importPages, "page,views\n/b,100\n/c,50\n,150\n", "row of totals", "--where 'page!='")
+	s.refuses(importPages, "page,views\n/a,10\n/b,25\nBlog Total,35\n/c,4\n", "--where 'page!=Blog Total'")
+	s.refuses(importPages+"--policy skip", "page,views\n/a,10\nSumme,58\nStand: 9.1.2027,\n", "--where 'page!=Summe'")
+	s.refuses(importPages, "page;views\n/a;12.000\n/b;1 234\n", `"12.000" has thousands`, `"1 234" has thousands`)
+	s.refuses(importDays+"--time-zone +08:00", "note,day,views\n3,46390,5\n", "format the column as dates")
 	s.refuses(importStars, "account,note\nann,1\nbob,1\n合计,2\n", "row of totals")
 	s.refuses(importDays+"--time-zone +08:00", "note,day,views\n3,"+daysAgoInChina(1)+",5\nTotal,,5\n", "row of totals")
 	s.refuses("import counters FILE --vertex-type note --metric views --columns vertex_id=note,value=views",
@@ -147,7 +153,8 @@ func TestWhatASpreadsheetAddsStopsTheImport(t *testing.T) {
 	const rounded = "user,note\n1,1311640123456780000\n2,1311640987654320000\n"
 	s.refuses(importLikes, rounded, "kept only 15 digits")
 	s.refuses(importLikes+"--policy skip", rounded, "kept only 15 digits")
-	s.run(importLikes, rounded+"3,1311641555123456789\n").Prints(t, 0, "created 3")
+	s.refuses(importLikes, rounded+"3,1311641555123456789\n", "kept only 15 digits")
+	s.run(importLikes, rounded+"3,1311641555123456789\n4,1311641555123456790\n").Prints(t, 0, "created 4")
 }
 
 func TestEmptySpaceIsNotData(t *testing.T) {

@@ -214,8 +214,9 @@ func TestDelimitedConventions(t *testing.T) {
 
 func TestUnsupportedFilesAreNamed(t *testing.T) {
 	for text, want := range map[string]string{
-		"\xfd7zXZ\x00\x00": "is not text",
-		"PK\x03\x04\x14":   "spreadsheet",
+		"\xfd7zXZ\x00\x00":                   "is not text",
+		gzipText(`{"id": "a", "n": 1}`)[:20]: "truncated",
+		"PK\x03\x04\x14":                     "spreadsheet",
 		gzipText("a" + strings.Repeat("\x00", 256) + "ustar\x0000"): "extract the data",
 		"\xff\xfe\x00\x001\x00\x00\x00":                             "is not text",
 		"1\x00,\x002\x00":                                           "--encoding utf-16le",

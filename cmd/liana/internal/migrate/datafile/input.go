@@ -150,10 +150,10 @@ func (in *input) start(r io.Reader) error {
 	in.data = data
 	in.head = bytes.Clone(head)
 	in.complete = errors.Is(readErr, io.EOF)
-	if len(head) == 0 && !in.complete {
-		return readErr
+	if in.complete {
+		return nil
 	}
-	return nil
+	return readErr
 }
 
 // decompress returns a reader for the decompressed data, or nil if the data is not compressed.

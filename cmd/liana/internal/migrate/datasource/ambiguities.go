@@ -141,7 +141,8 @@ func (s sample) ambiguities(part sourcePart, info Info) (ambiguities []string) {
 	}
 	if 2*s.early > s.times {
 		ambiguities = append(ambiguities, fmt.Sprintf(
-			"the times are in 1970: as %s, one is %s; check the unit (%s), or use %s if the times are correct",
+			"the times are in 1970: as %s, one is %s; check the unit (%s), format a spreadsheet's column as dates, "+
+				"or use %s if the times are correct",
 			timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), info.UnitAdvice,
 			info.ids.syntax.enable("allow-1970")))
 	}

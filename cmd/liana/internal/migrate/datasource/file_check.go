@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -60,6 +59,8 @@ type columnCheck struct {
 	value int
 
 	first, last outerRow
+	// subtotal describes the first counter that has the name of a total.
+	subtotal error
 	// sum adds up the values, and may wrap around. nonzero counts those that are not 0.
 	sum, nonzero int64
 }
@@ -108,21 +109,42 @@ func (c *columnCheck) add(row Row) {
 		id := row.Fields[column.field]
 		outer.ids[i] = append(outer.ids[i][:0], id...)
 		column.add(id)
+
+		// Subtotals may be anywhere. Among edges, such a name is more likely a login.
+		if c.value >= 0 && c.subtotal == nil && isTotalsName(id) {
+			c.subtotal = c.file.errRowOfTotals(row.Number, column.field, id)
+		}
 	}
 }
 
-// totalsName matches what spreadsheets and reports call their row of totals.
-var totalsName = regexp.MustCompile(`^(?i:(grand )?totals?|sum|summe|gesamt|合计|总计|总和|合計|総計)[:：]?$`)
+// totalsWords lists what spreadsheets and reports call the rows that sum up others.
+var totalsWords = []string{
+	"total", "totals", "subtotal", "sum", "average",
+	"summe", "gesamt", "gesamtsumme", "zwischensumme", "insgesamt", "ergebnis", "gesamtergebnis", "mittelwert",
+	"合计", "总计", "小计", "总和", "汇总", "平均值", "合計", "總計", "総計", "小計",
+}
+
+// isTotalsName reports whether an ID ends with one of totalsWords, as "Grand Total" and "Blog Total" do.
+func isTotalsName(id []byte) bool {
+	word := bytes.TrimRight(id[bytes.LastIndexByte(id, ' ')+1:], ":：")
+	return slices.ContainsFunc(totalsWords, func(other string) bool {
+		return len(other) == len(word) && strings.EqualFold(other, string(word))
+	})
+}
 
 // judge returns an error if the rows show the marks of a spreadsheet.
 func (c *columnCheck) judge() error {
+	if c.subtotal != nil {
+		return c.subtotal
+	}
+
 	for _, row := range []outerRow{c.first, c.last} {
 		isSum := c.nonzero > 2 && row.value > 0 && row.value == c.sum-row.value
 		for i, id := range row.ids {
 			// Small values often add up by chance, but the name of a total has no digits.
 			isOnlyID := len(row.ids) == 1 || len(id) > 0
 			isNamedSum := isSum && isOnlyID && !bytes.ContainsFunc(id, unicode.IsDigit)
-			if isNamedSum || totalsName.Match(id) {
+			if isNamedSum || isTotalsName(id) {
 				return c.file.errRowOfTotals(row.number, c.ids[i].field, id)
 			}
 		}
@@ -130,9 +152,9 @@ func (c *columnCheck) judge() error {
 
 	for _, column := range c.ids {
 		if column.isRounded() {
-			return fmt.Errorf("all long IDs in column %.200q end in zeros, as %s does, so a spreadsheet has kept only "+
-				"%d digits of them; export the column from the original data as text, or use --allow-damaged if the "+
-				"IDs are right", c.file.columnName(column.field), column.examples[0], spreadsheetDigits)
+			return fmt.Errorf("most long IDs in column %.200q end in zeros, as %s does, so a spreadsheet has kept "+
+				"only %d digits of them; export the column from the original data as text, or use --allow-damaged "+
+				"if the IDs are right", c.file.columnName(column.field), column.examples[0], spreadsheetDigits)
 		}
 	}
 	return nil
@@ -167,15 +189,15 @@ const (
 // idColumn describes the IDs of a column that have more digits than a spreadsheet keeps.
 type idColumn struct {
 	field int // index in Row.Fields
-	// hasExact is true once such an ID has had another digit than 0 at its end.
-	hasExact bool
+	// exact counts the rows in which such an ID has another digit than 0 at its end, and rounded the others.
+	exact, rounded int
 	// examples holds the first distinct IDs that may have been rounded, and zeros counts the digits that they lack.
 	examples []string
 	zeros    int
 }
 
 func (c *idColumn) add(field []byte) {
-	if c.hasExact || len(field) <= spreadsheetDigits {
+	if len(field) <= spreadsheetDigits {
 		return
 	}
 
@@ -183,12 +205,16 @@ func (c *idColumn) add(field []byte) {
 	switch significant := len(strings.TrimRight(id, "0")); {
 	case strings.Trim(id, "0123456789") != "":
 	case significant > spreadsheetDigits:
-		c.hasExact = true
+		c.exact++
 	case significant < spreadsheetDigits-2: // A person has chosen a round number.
-	case c.zeros < minRoundedDigits && !slices.Contains(c.examples, id):
-		c.examples = append(c.examples, id)
-		c.zeros += len(id) - spreadsheetDigits
+	default:
+		c.rounded++
+		if c.zeros < minRoundedDigits && !slices.Contains(c.examples, id) {
+			c.examples = append(c.examples, id)
+			c.zeros += len(id) - spreadsheetDigits
+		}
 	}
 }
 
-func (c *idColumn) isRounded() bool { return !c.hasExact && c.zeros >= minRoundedDigits }
+// isRounded allows for some exact IDs, because a spreadsheet keeps the cells that are formatted as text.
+func (c *idColumn) isRounded() bool { return c.rounded > c.exact && c.zeros >= minRoundedDigits }

@@ -209,7 +209,7 @@ func (r *counterRows) Next(context.Context) (out Row, err error) {
 		r.source.logf("skipped %s; Liana computes them from the edges", cli.Plural(r.derived, "derived counter"))
 	}
 	if err != nil {
-		return out, err
+		return out, r.protectSums(out, err)
 	}
 
 	if r.total = r.source.totalAfter(out); r.total != nil {
@@ -219,45 +219,37 @@ func (r *counterRows) Next(context.Context) (out Row, err error) {
 }
 
 // readCounter reads the next record.
-func (r *counterRows) readCounter(out *Row) error {
+func (r *counterRows) readCounter(out *Row) (err error) {
 	if err := r.read(out); err != nil {
-		return r.protectSums(out, err)
-	}
-
-	ref, err := r.parseCheckedRef()
-	if err != nil { // The row belongs to no counter, and so to no sum.
 		return err
 	}
-
-	if out.Counter, err = r.parse(ref); err == nil {
-		err = r.parsePeriod(out)
+	if out.Counter, err = r.parse(); err != nil {
+		return err
 	}
-	if err != nil {
-		return r.protectSums(out, err)
+	if err := r.parsePeriod(out); err != nil {
+		return err
 	}
 
 	settleMetricExpiry(out)
 	return nil
 }
 
-// protectSums makes the error of an invalid row fatal if the row may be part of a sum. Without the row, that sum would
+// protectSums makes the error of an invalid row fatal if the rows are added up. Without the row, a sum could
 // be too small, and a second import with the same --add could not correct it.
-func (r *counterRows) protectSums(row *Row, err error) error {
+func (r *counterRows) protectSums(row Row, err error) error {
 	if !r.source.hasSums || row.excluded || !IsRowError(err) {
 		return err
 	}
 
 	for i, field := range row.Fields[:min(len(row.Fields), r.source.columns.fromFile())] {
-		if totalsName.Match(field) && !r.source.allowDamaged {
+		if isTotalsName(field) && !r.source.allowDamaged {
 			return r.source.errRowOfTotals(row.Number, i, field)
 		}
 	}
 
-	remedy := "correct the row, or remove it"
-	if r.source.opts.Duplicates != "sum" {
-		remedy = "correct the row, or omit it with --totals keep --policy skip"
-	}
-	return fmt.Errorf("%s %d: %v; a sum must have all of its rows, so %s", r.source.rowNoun(), row.Number, err, remedy)
+	return fmt.Errorf("%s %d: %v; a sum must have all of its rows, so correct the flags or the row, "+
+		"or exclude it with --where",
+		r.source.rowNoun(), row.Number, err)
 }
 
 // field returns the current record's value for a role. It is empty if there is no such column.
@@ -268,17 +260,18 @@ func (r *counterRows) field(role string) string {
 	return ""
 }
 
-// parseCheckedRef is like parseRef, but also rejects a damaged ID or key.
-func (r *counterRows) parseCheckedRef() (*lianav1.CounterRef, error) {
-	ref, err := r.parseRef()
-	if err != nil || r.source.allowDamaged {
-		return ref, err
-	}
-	return ref, r.source.ids.rejectDamagedCounter(ref)
-}
-
 // parse checks everything for which the server would reject a whole batch.
-func (r *counterRows) parse(ref *lianav1.CounterRef) (_ *load.CounterRow, err error) {
+func (r *counterRows) parse() (*load.CounterRow, error) {
+	ref, err := r.parseRef()
+	if err != nil {
+		return nil, err
+	}
+	if !r.source.allowDamaged {
+		if err := r.source.ids.rejectDamagedCounter(ref); err != nil {
+			return nil, err
+		}
+	}
+
 	out := &load.CounterRow{Ref: ref, Key: string(TruncateRow(r.record.Text))}
 	if out.Value, err = parseCounterValue(r.field("value")); err != nil {
 		return nil, rejectf("value: %v", err)

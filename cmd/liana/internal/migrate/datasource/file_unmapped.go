@@ -65,7 +65,8 @@ func (f *dataFile) columnAmbiguities(ctx context.Context) ([]string, error) {
 		index := selection.Columns[first+i].Index
 		hasName := selection.Header && index < len(f.Names) && f.Names[index] != ""
 		isUnnamed := f.Format == datafile.Delimited && !hasName
-		if isUnnamed && !column.inWhere && slices.Equal(column.values, []string{`""`}) {
+		hasValue := slices.ContainsFunc(column.values, func(value string) bool { return value != `""` })
+		if isUnnamed && !column.inWhere && !hasValue {
 			c.selection.Blank = append(c.selection.Blank, index)
 		} else {
 			remaining = append(remaining, column)

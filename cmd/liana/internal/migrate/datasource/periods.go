@@ -13,6 +13,8 @@ import (
 
 const dayMicros = int64(24 * time.Hour / time.Microsecond)
 
+const dayNumberAdvice = "want a date or microseconds since 1970; in a spreadsheet, format the column as dates"
+
 // periodParser reads the period of a row that already has its counter. Its errors reject only that row.
 type periodParser struct {
 	schema *graph.Schema
@@ -37,6 +39,9 @@ func (p periodParser) setDay(row *Row, day string) error {
 	if err != nil {
 		return rejectf("day: %v", err)
 	}
+	if start < graph.StartOf1971 {
+		return rejectf("day: %.80q is in 1970; %s", day, dayNumberAdvice)
+	}
 	return p.setPeriod(row, start, start+dayMicros)
 }
 
@@ -47,7 +52,7 @@ func (p periodParser) setMoment(row *Row, moment string) error {
 		return rejectf("day: %v", err)
 	}
 	if at < graph.StartOf1971 || at > time.Now().Add(maxFutureTime).UnixMicro() {
-		return rejectf("day: %.80q is in 1970 or in the future; want a date or microseconds since 1970", moment)
+		return rejectf("day: %.80q is in 1970 or in the future; %s", moment, dayNumberAdvice)
 	}
 
 	_, ps := p.metricOf(row)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,8 +45,14 @@ func checkMetrics(schema *graph.Schema, metrics []metricMapping, write bool) err
 	return nil
 }
 
+// groupedValue matches a number such as 12,000 in the notation of any country.
+var groupedValue = regexp.MustCompile(`^-?\d{1,3}([,.'’\p{Zs}]\d{3})+$`)
+
 func parseCounterValue(text string) (int64, error) {
 	value, err := strconv.ParseInt(text, 10, 64)
+	if err != nil && groupedValue.MatchString(text) {
+		return 0, fmt.Errorf("%q has thousands separators or a fraction; write the column as plain integers", text)
+	}
 	if err != nil && looksLikeFloat(text) {
 		return 0, fmt.Errorf("%q %s", text, floatDamage)
 	}
