@@ -163,7 +163,7 @@ func TestSetOfVerticesReportsWhatItSkips(t *testing.T) {
 	run("vertex hide").Expect(t, clitest.ExitUsage, "--vertices-file")
 	run("vertex hide user:2 user:x").Expect(t, clitest.ExitUsage, "user:x")
 	run("vertex hide user:2 nobody:1").Expect(t, clitest.ExitUsage, "nobody:1")
-	run("vertex hide --vertices-file "+clitest.WriteTempFile(t, "user:2\nuser:3 \n")).
+	run("vertex hide --vertices-file "+clitest.WriteTempFile(t, "user:2\nuser:3 spam\n")).
 		Expect(t, clitest.ExitUsage, "line 2")
 	if got := run("vertex hidden").Stdout; got != "" {
 		t.Errorf("an invalid command has hidden %q", got)

@@ -35,7 +35,7 @@ func TestScriptDestroysNothingWithoutYes(t *testing.T) {
 		likes + " --duplicates last",
 		likes + " --duplicates newest",
 		"import counters " + clitest.WriteTempFile(t, "vertex,metric,value\nnote:7,views,10\n"),
-		"import counters " + clitest.WriteTempFile(t, "key,value,expire_at\nvisits,5000,2200-01-01\n"),
+		"import counters " + clitest.WriteTempFile(t, "key,value,expire_at\nvisits,5000,2200-01-01T00:00:00Z\n"),
 	} {
 		runAsScript(n, line).Expect(t, clitest.ExitUsage, "add --yes")
 	}

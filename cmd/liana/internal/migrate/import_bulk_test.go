@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/commands"
 	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
@@ -102,7 +103,9 @@ func TestImportChoosesMode(t *testing.T) {
 
 func TestFailedBulkLoadOfStandardInputLeavesNothing(t *testing.T) {
 	t.Parallel()
-	compressed := gzipText(t, "1,2\n1,3\n")
+
+	// The load begins only if the start of the input can be read.
+	compressed := gzipText(t, "1,2\n1,3\n"+strings.Repeat("\n", 2*datafile.HeadBytes))
 
 	for _, tc := range []struct {
 		name, input string
