@@ -43,7 +43,7 @@ type Replica struct {
 func (r *Replica) Group() *shard.Shard { return r.group.Load() }
 
 // Leads reports whether the replica leads its shard and has applied all acknowledged writes. Views.IsLeader alone
-// does not prove that, because a state machine that waits for its disk cannot be told that it has been replaced.
+// does not prove that, because the state machine is not notified of a new leader while it waits for the disk.
 func (r *Replica) Leads() bool {
 	group := r.Group()
 	return r.Views.IsLeader() && group != nil && group.IsServing()

@@ -104,7 +104,7 @@ func TestImportChoosesMode(t *testing.T) {
 func TestFailedBulkLoadOfStandardInputLeavesNothing(t *testing.T) {
 	t.Parallel()
 
-	// The load begins only if the start of the input can be read.
+	// The import reads HeadBytes before it begins the load. The blank lines move the truncation past that point.
 	compressed := gzipText(t, "1,2\n1,3\n"+strings.Repeat("\n", 2*datafile.HeadBytes))
 
 	for _, tc := range []struct {
