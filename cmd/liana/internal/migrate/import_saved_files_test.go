@@ -209,6 +209,20 @@ func TestDatesInFiles(t *testing.T) {
 	s.refuses("import counters FILE", "key,value,expire_at\nk,1,2999-01-01\n", "the expiry depends on it")
 }
 
+// As microseconds, some times from 1970 to 1973 have the same digits as a date such as 20240607080910.
+func TestMicrosecondsThatResembleDates(t *testing.T) {
+	s := startSavedFiles(t)
+	s.run("import edges FILE", "src,type,dst,time,properties\nuser:1,like,note:1,20240607080910,\n").Expect(t, 0)
+	s.run("edge list note:1 like --in", "").Prints(t, 0, "1970-08-23T")
+
+	s.run(importLikes+"--allow-1970", "user,note,time\n1,2,20240607080910\n").Expect(t, 0)
+	s.run("edge list note:2 like --in", "").Prints(t, 0, "1970-08-23T")
+
+	s.run(importLikes, "user,note,time\n1,3,63010101000000\n1,4,20240607080910\n").Expect(t, 0)
+	s.run("edge list note:3 like --in", "").Prints(t, 0, "1971-12-31T")
+	s.run("edge list note:4 like --in", "").Prints(t, 0, "2024-06-07T08:09:10Z")
+}
+
 func daysAgoInChina(days int) string {
 	return time.Now().UTC().Add(8*time.Hour).AddDate(0, 0, -days).Format(time.DateOnly)
 }

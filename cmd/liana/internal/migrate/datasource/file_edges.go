@@ -119,6 +119,7 @@ func (f *edgeFile) hasLocalTimes() bool {
 	}
 
 	times := timeParser{unit: timeUnits[f.columns.roles[f.timeIndex]], zone: f.zone, format: f.format}
+	times.allow1970 = f.opts.Allow1970 || f.columns.isExport
 	_, _ = times.parse(first.Fields[f.timeIndex])
 	return times.usedZone
 }

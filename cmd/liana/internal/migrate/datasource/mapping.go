@@ -149,7 +149,7 @@ func (m *Mapping) checkSourceType(_ *lianav1.Mutation, field []byte) error {
 }
 
 func (m *Mapping) newTimeParser(unit timeUnit) *timeParser {
-	return &timeParser{unit: unit, zone: m.zone, format: m.format, syntax: m.syntax}
+	return &timeParser{unit: unit, zone: m.zone, format: m.format, syntax: m.syntax, allow1970: m.allow1970}
 }
 
 // timeColumn returns a parser for dates, and for numbers in the given unit.

@@ -11,13 +11,14 @@ import (
 	_ "time/tzdata" // --time-zone must work in a container that has no zone files.
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
 )
 
 // timeUnit is the unit of the numbers in a time column.
 type timeUnit struct {
 	name  string
 	nanos int64
-	// isDefault is true if the role names no unit. A number such as 20240607 is then a date.
+	// isDefault is true if the role names no unit. A number such as 20240607 may then be a date.
 	isDefault bool
 }
 
@@ -49,6 +50,8 @@ type timeParser struct {
 	// format, if not empty, describes all dates except those in RFC 3339.
 	format dateFormat
 	syntax optionSyntax
+	// allow1970 is true if a number may be a time in 1970.
+	allow1970 bool
 	// usedZone is true if the last value that was parsed had no zone of its own.
 	usedZone bool
 }
@@ -75,13 +78,15 @@ func (p *timeParser) parseAsWritten(field []byte) (date, error) {
 		if d, formatErr = p.format.parse(string(field), p.zone); formatErr == nil {
 			return d, nil
 		}
-	} else if p.unit.isDefault && p.zone != nil {
+	}
+
+	micros, err := parseEpoch(field, p.unit)
+	if err == nil && p.mayBeCompactDate(micros) {
 		if d, ok := parseCompactDate(field); ok {
 			return d, nil
 		}
 	}
 
-	micros, err := parseEpoch(field, p.unit)
 	switch {
 	case err == nil:
 		return date{time.UnixMicro(micros).UTC(), true}, nil
@@ -98,6 +103,12 @@ func (p *timeParser) parseAsWritten(field []byte) (date, error) {
 		return d, nil
 	}
 	return date{}, fmt.Errorf("%.80q %s", text, p.explain(text, formatErr))
+}
+
+// mayBeCompactDate reports whether a number may be a date such as 20240607, because it is no valid time otherwise.
+func (p *timeParser) mayBeCompactDate(micros int64) bool {
+	readsYearFirst := p.format == "" && p.zone != nil
+	return readsYearFirst && p.unit.isDefault && !p.allow1970 && micros < graph.StartOf1971
 }
 
 // explain returns the reason that text is not a time. formatErr is the error of the parser's format, if it has one.
