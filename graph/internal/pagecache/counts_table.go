@@ -46,7 +46,7 @@ type countsTable struct {
 
 	// Only writers use these fields.
 	used, largeUsed int
-	scansLeft       int32 // further scans that the table may request
+	scans           int32 // that the table has requested, or math.MaxInt32 if it must request no more
 	changesLeft     int32 // further records that writes may add for a scan; see expectScan
 }
 
@@ -333,7 +333,7 @@ func (t *countsTable) copyRecords(records []countsRecord, fields int, needLarge 
 	}
 
 	c := newCountsTable(t.seed, fields, len(records), large)
-	c.scansLeft = t.scansLeft
+	c.scans = t.scans
 	c.changesLeft = t.changesLeft
 	c.since.Store(t.since.Load())
 	c.scanned.Store(t.scanned.Load())
@@ -357,20 +357,24 @@ func (t *countsTable) widened(fields int) *countsTable {
 	c := t.copyRecords(t.records(), fields, false)
 	c.scanned.Store(0)
 	c.changesLeft = 0
+	c.scans = 0
 	return c
 }
 
-// evicted returns a copy of t without about half of the records that were not read since the previous
-// eviction. In the copy, a missing record no longer proves that nothing is stored.
-func (t *countsTable) evicted() *countsTable {
+// evicted returns a copy of t without about 1/oneIn of the records that were not read since the previous eviction, or
+// nil if no record remains. In the copy, a missing record no longer proves that nothing is stored.
+func (t *countsTable) evicted(oneIn int) *countsTable {
 	kept := slices.DeleteFunc(t.records(), func(r countsRecord) bool {
 		wasRead := r[0].And(^uint64(recentFlag))&recentFlag != 0
-		return !wasRead && rand.IntN(2) == 0
+		return !wasRead && rand.IntN(oneIn) == 0
 	})
+	if len(kept) == 0 {
+		return nil
+	}
 
 	c := t.copyRecords(kept, int(t.fields), false)
 	c.scanned.Store(0)
 	c.changesLeft = 0
-	c.scansLeft = 0
+	c.scans = math.MaxInt32
 	return c
 }

@@ -1,0 +1,61 @@
+package pagecache
+
+import (
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
+)
+
+// fillSlots caches n counts in a range of slots, and returns their keys.
+func fillSlots(c *Cache, first, last graph.Slot, n int) (keys []Key) {
+	for id := uint64(0); len(keys) < n; id++ {
+		if key := (Key{id: id}); first <= key.slot() && key.slot() <= last {
+			c.FillCount(key, 1, 0, 0)
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func countKnown(c *Cache, keys []Key) (n int) {
+	for _, key := range keys {
+		if _, known := c.Count(key, 0); known {
+			n++
+		}
+	}
+	return n
+}
+
+func TestAnyShareOfTheSlotsUsesAllMemory(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
+	const limit, counts = 4 << 20, 110_000
+
+	for _, slots := range []graph.Slot{graph.NumSlots, graph.NumSlots / 4, graph.NumSlots / 16} {
+		c := New(limit)
+		if known := countKnown(c, fillSlots(c, 0, slots-1, counts)); known != counts {
+			t.Errorf("%d slots have kept %d of %d counts, in %d bytes", slots, known, counts, c.Stats().Bytes)
+		}
+
+		fillSlots(c, 0, slots-1, 4*counts)
+		if bytes := c.Stats().Bytes; bytes > limit*2/3 || bytes < limit*6/10 {
+			t.Errorf("%d full slots have %d bytes, want nearly two thirds of %d", slots, bytes, limit)
+		}
+	}
+}
+
+func TestLaterSlotsTakeMemoryFromEarlierOnes(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
+	const limit, counts = 2 << 20, 40_000
+
+	c := New(limit)
+	fillSlots(c, 0, 511, 5*counts)
+	if known := countKnown(c, fillSlots(c, 1024, 1535, counts)); known != counts || c.Stats().Bytes > limit*2/3 {
+		t.Errorf("the later slots have kept %d of %d counts, and all have %d bytes", known, counts, c.Stats().Bytes)
+	}
+
+	c.DropCounts(0, graph.NumSlots-1)
+	if bytes, slots := c.Stats().Bytes, c.usedSlots.Load(); bytes != 0 || slots != 0 {
+		t.Errorf("%d bytes remain in %d slots", bytes, slots)
+	}
+}
