@@ -22,7 +22,7 @@ import (
 type Auditor struct {
 	next       Source
 	storage    AuditSource
-	poller     *Poller
+	follower   *LogFollower
 	sampleNext atomic.Bool // whether the next Load should take a sample
 	samples    chan sample
 	stats      AuditStats
@@ -65,9 +65,9 @@ const (
 	trustedMatches       = 100
 )
 
-// NewAuditor returns an Auditor that wraps next. It uses poller to measure staleness.
-func NewAuditor(next Source, storage AuditSource, poller *Poller) *Auditor {
-	return &Auditor{next: next, storage: storage, poller: poller, samples: make(chan sample, 1)}
+// NewAuditor returns an Auditor that wraps next. It uses follower to measure staleness.
+func NewAuditor(next Source, storage AuditSource, follower *LogFollower) *Auditor {
+	return &Auditor{next: next, storage: storage, follower: follower, samples: make(chan sample, 1)}
 }
 
 // Stats returns the auditor's counters.
@@ -88,10 +88,10 @@ func (a *Auditor) Load(ctx context.Context, reqs []Request, got []Entry) error {
 
 	// An entry is audited at the last position for which the reader would accept it.
 	e := got[i]
-	if since, through := a.poller.follower.unchanged(&reqs[i].Key); since <= e.At {
+	if since, through := a.follower.unchanged(&reqs[i].Key); since <= e.At {
 		e.At = max(e.At, through)
 	}
-	a.samples <- sample{reqs[i].Key, e, a.poller.maxStaleness(reqs[i].Key.Slot, e.At)}
+	a.samples <- sample{reqs[i].Key, e, a.follower.maxStaleness(reqs[i].Key.Slot, e.At)}
 	return nil
 }
 

@@ -124,9 +124,9 @@ func runAudit(
 	clocktest.Run(t, func(t *testing.T) {
 		s.last.Store(last)
 		cached.At = at
-		poller := NewPoller(time.Second)
-		poller.record(3, time.Now(), 5, 0)
-		a := NewAuditor(&fixedSource{cached}, s, poller)
+		follower := NewLogFollower(nil, time.Second, 0)
+		follower.publishSlot(3, follower.Now(), 5, 0)
+		a := NewAuditor(&fixedSource{cached}, s, follower)
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		reported := atomic.Uint64{}
@@ -163,7 +163,7 @@ func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
 		storage := &auditStorage{entry: right}
 		storage.last.Store(5)
 		cached := &fixedSource{right}
-		a := NewAuditor(cached, storage, NewPoller(time.Second))
+		a := NewAuditor(cached, storage, NewLogFollower(nil, time.Second, 0))
 		go a.Run(t.Context(), func(Key, error) {})
 		samplesIn10s := func() uint64 {
 			before := a.Stats().Samples.Load()

@@ -55,13 +55,11 @@ func (q *query) row(i int, kind Kind) query {
 	return query{column: q.column, ids: q.ids[i : i+1], kind: kind, result: q.result + i}
 }
 
-// slotState holds what a read requires of the slot of one entry.
+// slotState describes the slot of one entry.
 type slotState struct {
-	slot     graph.Slot
-	bypass   bool              // only storage may serve the slot
-	hit      bool              // the entry has served a row
-	required graph.Requirement // by the token
-	min      graph.Position    // the entry must include all changes up to this position
+	slot   graph.Slot
+	bypass bool // only storage may serve the slot
+	hit    bool // the entry has served a row
 }
 
 // newBatch returns a batch, which the caller must release.
@@ -243,29 +241,19 @@ func (b *batch) load(ctx context.Context, first int, session *graph.Token) (err 
 	b.slots = append(b.slots, make([]slotState, len(reqs))...)
 	b.entries = append(b.entries, make([]Entry, len(reqs))...)
 
-	// The token and the staleness bound each require a position of the slot, and an entry must satisfy both.
+	follower := b.reader.follower
+	now := follower.Now()
 	slots, entries := b.slots[first:], b.entries[first:]
-	for i := range slots {
-		slot := reqs[i].Key.Slot
-		slots[i].slot = slot
-		slots[i].required = session.Requirement(slot, slot)
-	}
-	b.reader.poller.setMinPositions(slots)
-
 	usable := make([]int, 0, 64)
-	for i := range slots {
-		s := &slots[i]
+	for i := range reqs {
+		slot := reqs[i].Key.Slot
+		follower.MarkRead(slot, now)
 
-		// Most changes of a slot concern other vertices. If the change log shows that this vertex has not changed
-		// since an earlier position, an entry from that position is still current.
-		reqs[i].Min = s.min
-		if since, through := b.reader.poller.follower.unchanged(&reqs[i].Key); s.min <= through {
-			reqs[i].Min = min(s.min, since)
-		}
-
-		// An entry has only a position, so it cannot prove that a pending inverse edge has arrived.
-		s.bypass = s.bypass || !s.required.IsPositional()
-		if !s.bypass {
+		required := session.Requirement(slot, slot)
+		position, ok := follower.minPosition(&reqs[i].Key, &required, now)
+		reqs[i].Min = position
+		slots[i] = slotState{slot: slot, bypass: !ok}
+		if ok {
 			usable = append(usable, i)
 		}
 	}

@@ -37,11 +37,11 @@ func metricLookup(id, metric int) graph.Lookup {
 
 func TestColumnsShareTheirCounts(t *testing.T) {
 	s := &metricStorage{listStorage: listStorage{requests: map[Kind]int{}}}
-	poller := NewPoller(time.Hour)
+	follower := NewLogFollower(nil, time.Hour, 0)
 	for slot := range graph.Slot(4) {
-		poller.record(slot, time.Now(), 1, 0)
+		follower.publishSlot(slot, follower.Now(), 1, 0)
 	}
-	reader := NewReader(s, s, poller)
+	reader := NewReader(s, s, follower)
 	check := func(qs []graph.Lookup) {
 		t.Helper()
 		results := make([]graph.LookupResult, len(qs))

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -155,48 +154,6 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 	})
 }
 
-// requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
-func requiredPosition(p *Poller, slot graph.Slot) (graph.Position, bool) {
-	a := []slotState{{slot: slot}}
-	p.setMinPositions(a)
-	return a[0].min, !a[0].bypass
-}
-
-func TestPollerUsesOldestPollWithinBound(t *testing.T) {
-	clocktest.Run(t, func(t *testing.T) {
-		p := NewPoller(time.Second)
-		if _, ok := requiredPosition(p, 5); ok {
-			t.Error("cache is usable before the first poll")
-		}
-		for i := range uint64(20) {
-			p.record(5, time.Now(), graph.Position(100+i), 0)
-			time.Sleep(250 * time.Millisecond)
-			at, ok := requiredPosition(p, 5)
-			if want := 100 + max(i, 3) - 3; !ok || at != graph.Position(want) {
-				t.Errorf("after poll %d: got position %d, %v; want %d", i, at, ok, want)
-			}
-		}
-		time.Sleep(751 * time.Millisecond)
-		if at, ok := requiredPosition(p, 5); ok {
-			t.Errorf("got position %d after all polls expired, want a bypass", at)
-		}
-	})
-}
-
-// A token must not require more than the slot's last change, or entries that miss nothing would be stale.
-func TestTokenPositionIsLimitedToLastChange(t *testing.T) {
-	p := NewPoller(time.Hour)
-	p.record(5, time.Now(), 10, 20)
-	p.record(5, time.Now(), 30, 40)
-	for seen, want := range map[graph.Position]graph.Position{0: 10, 15: 10, 20: 10, 21: 21, 35: 30, 40: 30, 41: 41} {
-		s := []slotState{{slot: 5, required: graph.Requirement{Position: seen}}}
-		p.setMinPositions(s)
-		if s[0].bypass || s[0].min != want {
-			t.Errorf("token at position %d: got %+v, want position %d", seen, s[0], want)
-		}
-	}
-}
-
 // An entry that has become stale is replaced at once, however rarely it is read.
 func TestMemoryTierReplacesStaleEntries(t *testing.T) {
 	g := &blockingSource{}
@@ -211,68 +168,6 @@ func TestMemoryTierReplacesStaleEntries(t *testing.T) {
 	if g.count() != 3 {
 		t.Errorf("got %d loads, want 3", g.count())
 	}
-}
-
-func TestPollerHandlesReorderedResponses(t *testing.T) {
-	clocktest.Run(t, func(t *testing.T) {
-		p := NewPoller(time.Second)
-		early := time.Now()
-		time.Sleep(600 * time.Millisecond)
-		p.record(5, time.Now(), 20, 0)
-		p.record(5, early, 10, 0)
-		if at, _ := requiredPosition(p, 5); at != 10 {
-			t.Errorf("got position %d, want 10 from the oldest poll", at)
-		}
-		time.Sleep(600 * time.Millisecond)
-		if at, _ := requiredPosition(p, 5); at != 20 {
-			t.Errorf("got position %d, want 20 after the older poll expired", at)
-		}
-	})
-}
-
-// countingLeaders returns the number of polls so far as the position.
-type countingLeaders struct {
-	poller atomic.Int64
-}
-
-func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
-	n := l.poller.Add(1)
-	for _, s := range slots {
-		emit(s, graph.Position(n), 0)
-	}
-	return nil
-}
-
-func TestPollsRunWhileSlotsAreRead(t *testing.T) {
-	clocktest.Run(t, func(t *testing.T) {
-		p, l := NewPoller(time.Second), &countingLeaders{}
-		ctx, stop := context.WithCancel(t.Context())
-		go p.Run(ctx, l, func(err error) { t.Error(err) })
-		time.Sleep(time.Minute)
-		if n := l.poller.Load(); n != 0 {
-			t.Errorf("got %d polls without reads, want 0", n)
-		}
-		requiredPosition(p, 7)
-		time.Sleep(20 * time.Millisecond)
-		if _, ok := requiredPosition(p, 7); !ok {
-			t.Error("slot was not polled immediately after its first read")
-		}
-		time.Sleep(10 * time.Second)
-		n := l.poller.Load()
-		if n < 40 || n > 43 {
-			t.Errorf("got %d polls in 10s, want 40 to 43", n)
-		}
-		if at, ok := requiredPosition(p, 7); !ok || graph.Position(n)-at > 4 {
-			t.Errorf("got position %+v, %v after %d polls; want one of the last five", at, ok, n)
-		}
-		time.Sleep(time.Minute)
-		n = l.poller.Load()
-		time.Sleep(time.Minute)
-		if more := l.poller.Load() - n; more != 0 {
-			t.Errorf("got %d polls of an idle slot, want 0", more)
-		}
-		stop()
-	})
 }
 
 func (t *TopK) touchKey(k Key) { t.touch([]Request{{Key: k}}) }
@@ -349,37 +244,5 @@ func TestRebuildsAreLimited(t *testing.T) {
 		if len(r.byKey) > maxRebuildKeys {
 			t.Errorf("tracking %d keys, want at most maxRebuildKeys", len(r.byKey))
 		}
-	})
-}
-
-// partialLeaders responds for slot 1 and hangs for all other slots.
-type partialLeaders struct{ calls atomic.Int64 }
-
-func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
-	l.calls.Add(1)
-	emit(1, graph.Position(time.Now().UnixMilli()), 0)
-	<-ctx.Done()
-	return ctx.Err()
-}
-
-// An unresponsive leader must not trigger extra polls. They would push older polls out of the
-// history, forcing entries of healthy slots to be fresher than the staleness bound requires.
-func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
-	clocktest.Run(t, func(t *testing.T) {
-		p, l := NewPoller(time.Second), &partialLeaders{}
-		ctx, cancel := context.WithCancel(t.Context())
-		var run sync.WaitGroup
-		run.Go(func() { p.Run(ctx, l, func(error) {}) })
-		results := []slotState{{slot: 1}, {slot: 2}}
-		for range 5000 {
-			p.setMinPositions(results)
-			time.Sleep(time.Millisecond)
-		}
-		if age := time.Now().UnixMilli() - int64(results[0].min); l.calls.Load() > 25 || age < 750 {
-			t.Errorf("got %d polls in 5s and an effective bound of %d ms, want at most 25 and at least 750",
-				l.calls.Load(), age)
-		}
-		cancel()
-		run.Wait()
 	})
 }

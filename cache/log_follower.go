@@ -33,20 +33,13 @@ type LogObserver interface {
 	Changed(c *graph.Change)
 	// Skipped reports that any vertex of a slot may have changed, which LastChangeOf already includes.
 	Skipped(slot graph.Slot)
-	// Followed ends a round. The next round of the shard begins only after it has returned.
-	Followed(ctx context.Context, round Round) error
-}
-
-// A Round states that a LogObserver has been told of all changes of a range of slots up to a position.
-type Round struct {
-	First, Last graph.Slot
-	Through     graph.Position
-	History     timeline.History // of the shard when the round began
-	Began       time.Time        // Through covers all writes that were acknowledged before this time
+	// Followed reports that the observer has been told of all changes of a round. If it succeeds, the round becomes the
+	// ObservedRound of its slots. The shard's log is read further only after it has returned.
+	Followed(ctx context.Context, round *Round) error
 }
 
 const (
-	// changesPerSlot limits the changes that one poll reads, on average over the slots of all shards. A node's work
+	// changesPerSlot limits the changes that one round of all shards reads, on average over their slots. A node's work
 	// therefore does not grow with the size of the cluster, or with an import.
 	changesPerSlot = 32
 	// replicaWait is how long a replica may take to reach the position that its leader has reported.
@@ -60,17 +53,28 @@ var (
 		"probably through a disk snapshot; restart this node, whose reads bypass the cache until then")
 )
 
-// A LogFollower answers polls from the change logs, and so learns which vertices have changed. A write then makes only
-// the entries of its own vertices stale, and not all those of their slots.
+// A LogFollower enforces the staleness bound. It reads the change logs of the shards that were read recently, in
+// rounds, and publishes the last rounds of each shard. It uses only the local monotonic clock.
 //
-// It skips a part of a log only if that has been trimmed or has too many changes. If it cannot read the log for
-// another reason, it answers the poll with the positions of slots, and continues in the next one.
+// From the logs, it learns which vertices have changed. A write then makes only the entries of its own vertices stale,
+// and not all those of their slots. It skips a part of a log only if that has been trimmed or has too many changes. If
+// it cannot read the log for another reason, it asks the leader for the last change of each slot, and continues with the
+// log in the next round.
 //
-// All its positions only rise, and a slot's through rises last. Polls may thus overlap, and readers take no lock.
+// All its positions only rise, and a slot's through rises last. Rounds may thus overlap, and readers take no lock.
 type LogFollower struct {
 	logs     Logs
+	bound    time.Duration
+	epoch    time.Time // of Moment
 	observer LogObserver
 	stats    FollowerStats
+
+	lists     [graph.NumSlots]atomic.Pointer[roundList] // never nil
+	publishMu sync.Mutex                                // serializes the writers of lists
+
+	lastRead  [graph.NumSlots / slotsPerGroup]atomic.Int64 // Moments
+	lastRound [graph.MaxShards]atomic.Int64                // Moments
+	wake      chan struct{}                                // an idle slot has been read
 
 	slots   [graph.NumSlots]followedSlot
 	inRound [graph.MaxShards]atomic.Bool
@@ -84,16 +88,16 @@ type LogFollower struct {
 
 // FollowerStats counts the work of a LogFollower.
 type FollowerStats struct {
-	Polls   atomic.Uint64 // of one shard each
+	Polls   atomic.Uint64 // rounds, of one shard each
 	Changes atomic.Uint64 // that were read
-	Skips   atomic.Uint64 // polls that skipped a part of a log
+	Skips   atomic.Uint64 // rounds that skipped a part of a log
 }
 
 type noObserver struct{}
 
-func (noObserver) Changed(*graph.Change)                 {}
-func (noObserver) Skipped(graph.Slot)                    {}
-func (noObserver) Followed(context.Context, Round) error { return nil }
+func (noObserver) Changed(*graph.Change)                  {}
+func (noObserver) Skipped(graph.Slot)                     {}
+func (noObserver) Followed(context.Context, *Round) error { return nil }
 
 type followedSlot struct {
 	through AtomicPosition                  // the other positions account for all changes up to this one
@@ -115,19 +119,32 @@ func (p *AtomicPosition) Raise(to graph.Position) {
 	}
 }
 
-// NewLogFollower returns a LogFollower that tells vertices apart with a table of up to maxBytes, and at least 32 KiB.
-func NewLogFollower(logs Logs, maxBytes int) *LogFollower {
+// NewLogFollower returns a LogFollower with the given staleness bound. It tells vertices apart with a table of up to
+// maxBytes, and at least 32 KiB.
+func NewLogFollower(logs Logs, bound time.Duration, maxBytes int) *LogFollower {
 	const positionBytes = 8
 	hashBits := bits.Len(uint(maxBytes/positionBytes/graph.NumSlots)|1) - 1
-	return &LogFollower{
+	f := &LogFollower{
 		logs:     logs,
+		bound:    bound,
+		epoch:    time.Now().Add(-(idleBounds + 1) * bound),
 		observer: noObserver{},
+		wake:     make(chan struct{}, 1),
 		changed:  make([]AtomicPosition, graph.NumSlots<<hashBits),
 		hashBits: hashBits,
 	}
+
+	noRounds := new(roundList)
+	for slot := range f.lists {
+		f.lists[slot].Store(noRounds)
+	}
+	return f
 }
 
-// SetObserver sets the only observer. It must be called before the first poll.
+// Bound returns the staleness bound, which is the longest time by which a cached read may lag.
+func (f *LogFollower) Bound() time.Duration { return f.bound }
+
+// SetObserver sets the only observer. It must be called before the first round.
 func (f *LogFollower) SetObserver(o LogObserver) { f.observer = o }
 
 // Stats returns the follower's counters.
@@ -146,17 +163,13 @@ func (f *LogFollower) cell(slot graph.Slot, v graph.Vertex) *AtomicPosition {
 	return &f.changed[uint64(slot)<<f.hashBits|hash>>(64-f.hashBits)]
 }
 
-// unchanged returns positions such that the entry for k has no change in (since, through]. f may be nil.
+// unchanged returns positions such that the entry for k has no change in (since, through].
 func (f *LogFollower) unchanged(k *Key) (since, through graph.Position) {
-	if f == nil {
-		return 0, 0
-	}
-
 	through = f.slots[k.Slot].through.Load()
 	return f.LastChangeOf(k.Slot, k.Vertex), through
 }
 
-// TimelineAt returns the timeline of a position according to a recent poll of the slot.
+// TimelineAt returns the timeline of a position according to a recent round of the slot.
 func (f *LogFollower) TimelineAt(slot graph.Slot, p graph.Position) timeline.ID {
 	head := f.slots[slot].head.Load()
 	if head == nil {
@@ -165,7 +178,7 @@ func (f *LogFollower) TimelineAt(slot graph.Slot, p graph.Position) timeline.ID 
 	return p.Timeline(head.History)
 }
 
-// Err returns an error if a shard has lost changes that f has seen. All later polls fail.
+// Err returns an error if a shard has lost changes that f has seen. All later rounds fail.
 func (f *LogFollower) Err() error {
 	if f.diverged.Load() {
 		return errLostChanges
@@ -173,70 +186,63 @@ func (f *LogFollower) Err() error {
 	return nil
 }
 
-// Poll implements Leaders. It also reports the other slots of the same shards, so that their first reads need no poll.
-// It ignores the changes of data that is never cached.
-func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
-	shards := f.logs.Shards()
-
-	// The shards share one allowance, so that a busy one can use what the others leave.
-	var numSlots int64
-	for _, shard := range shards {
-		numSlots += int64(shard.Last - shard.First + 1)
-	}
-	allowance := semaphore.NewWeighted(numSlots * changesPerSlot)
-
-	errs := make([]error, len(shards))
-	var polls sync.WaitGroup
-	for i, shard := range shards {
-		if slices.ContainsFunc(slots, shard.Owns) {
-			polls.Go(func() { errs[i] = f.pollShard(ctx, &shard, allowance, emit) })
-		}
-	}
-
-	polls.Wait()
-	return errors.Join(errs...)
-}
-
-func (f *LogFollower) pollShard(
-	ctx context.Context, shard *graph.ShardDescriptor, allowance *semaphore.Weighted, emit PollFunc,
-) error {
+// runRound runs and publishes one round of a shard. It ignores the changes of data that is never cached.
+func (f *LogFollower) runRound(ctx context.Context, shard *graph.ShardDescriptor, allowance *semaphore.Weighted) error {
 	f.stats.Polls.Add(1)
-	round := Round{First: shard.First, Last: shard.Last, Began: time.Now()}
+	round := &Round{First: shard.First, Last: shard.Last, began: f.Now()}
 	head, err := f.readHead(ctx, shard)
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", shard.Shard, err)
 	}
+	round.History = head.History
+	round.lastChanges = make([]graph.Position, shard.Last-shard.First+1)
 
-	// If rounds overlapped, a busy vertex would change again before the observer had finished with it.
+	// If two rounds read the log at once, a busy vertex would change again before the observer had finished with it.
 	if !f.inRound[shard.Shard].CompareAndSwap(false, true) {
-		return f.logs.Poll(ctx, slotsOf(shard), emit)
+		return f.askLeader(ctx, shard, round)
 	}
 	defer f.inRound[shard.Shard].Store(false)
 
 	var trimmed *graph.TrimmedError
-	err = f.readLog(ctx, shard, head, allowance)
-	switch {
-	case err == nil:
-		for slot := shard.First; slot <= shard.Last; slot++ {
-			through := f.slots[slot].through.Load()
-			emit(slot, f.slots[slot].last.Load(), through)
-		}
-
+	switch err := f.readLog(ctx, shard, head, allowance); {
 	case errors.Is(err, errTooManyChanges) || errors.As(err, &trimmed):
-		if err := f.skipLog(ctx, shard, emit); err != nil {
+		if err := f.skipLog(ctx, shard); err != nil {
 			return err
 		}
-
-	default:
-		return f.logs.Poll(ctx, slotsOf(shard), emit)
+	case err != nil:
+		return f.askLeader(ctx, shard, round)
 	}
 
-	round.Through = f.through(shard)
-	round.History = head.History
-	if round.Through < head.Through {
+	if round.Through = f.through(shard); round.Through < head.Through {
 		return nil // A leader has not reported all slots.
 	}
-	return f.observer.Followed(ctx, round)
+	for i := range round.lastChanges {
+		round.lastChanges[i] = f.LastChange(round.First + graph.Slot(i))
+	}
+	f.publish(round, false)
+
+	if err := f.observer.Followed(ctx, round); err != nil {
+		return err
+	}
+	f.publish(round, true)
+	return nil
+}
+
+// askLeader completes a round without reading the log. The observer learns nothing of such a round.
+func (f *LogFollower) askLeader(ctx context.Context, shard *graph.ShardDescriptor, round *Round) error {
+	// The slots have several leaders if the shard has just split.
+	heads := make([]graph.Position, len(round.lastChanges))
+	var reported atomic.Int64
+	err := f.logs.Poll(ctx, slotsOf(shard), func(slot graph.Slot, at, head graph.Position) {
+		round.lastChanges[slot-round.First], heads[slot-round.First] = at, head
+		reported.Add(1)
+	})
+
+	if int(reported.Load()) == len(heads) {
+		round.Through = slices.Min(heads)
+		f.publish(round, false)
+	}
+	return err
 }
 
 func slotsOf(shard *graph.ShardDescriptor) (slots []graph.Slot) {
@@ -255,7 +261,7 @@ func (f *LogFollower) through(shard *graph.ShardDescriptor) graph.Position {
 	return through
 }
 
-// readHead returns the end of a shard's log. It checks that the log continues that of the previous poll.
+// readHead returns the end of a shard's log. It checks that the log continues that of the previous round.
 func (f *LogFollower) readHead(ctx context.Context, shard *graph.ShardDescriptor) (*changelog.Batch, error) {
 	var seen changelog.Cursor
 	if previous := f.slots[shard.First].head.Load(); previous != nil {
@@ -353,7 +359,7 @@ func (f *LogFollower) record(c *graph.Change) {
 
 // skipLog moves to the end of a shard's log without reading it. All entries of the slots that have changed meanwhile
 // become stale.
-func (f *LogFollower) skipLog(ctx context.Context, shard *graph.ShardDescriptor, emit PollFunc) error {
+func (f *LogFollower) skipLog(ctx context.Context, shard *graph.ShardDescriptor) error {
 	f.stats.Skips.Add(1)
 
 	return f.logs.Poll(ctx, slotsOf(shard), func(slot graph.Slot, at, head graph.Position) {
@@ -364,7 +370,6 @@ func (f *LogFollower) skipLog(ctx context.Context, shard *graph.ShardDescriptor,
 			f.observer.Skipped(slot)
 		}
 		s.through.Raise(head)
-		emit(slot, at, head)
 	})
 }
 

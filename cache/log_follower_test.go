@@ -100,14 +100,12 @@ func TestWriteMakesOnlyItsVertexStale(t *testing.T) {
 
 // followingGateway returns a function that lets all polls expire, polls again, and checks the counts of the vertices.
 func followingGateway(t *testing.T, logs *followedLogs, vertices uint64) func() {
-	follower := cache.NewLogFollower(logs, 4<<20)
-	poller := cache.NewPoller(time.Second)
-	poller.UseFollower(follower)
-	reader := cachetest.NewReader(logs.Model, cache.NewMemoryTier(logs.Model, cache.NewTopK(16), 1<<20), poller)
+	follower := cache.NewLogFollower(logs, time.Second, 4<<20)
+	reader := cachetest.NewReader(logs.Model, cache.NewMemoryTier(logs.Model, cache.NewTopK(16), 1<<20), follower)
 
 	return func() {
 		time.Sleep(2 * time.Second)
-		if err := poller.PollOnce(t.Context(), follower); err != nil {
+		if err := follower.PollOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 
@@ -131,8 +129,8 @@ func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
 		m := cachetest.NewModel(graph.NumSlots)
 		logs := &followedLogs{Model: m, shards: m.Shards()}
-		poller := cache.NewPoller(time.Second)
-		reader := cachetest.NewReader(m, m, poller)
+		follower := cache.NewLogFollower(logs, time.Second, 0)
+		reader := cachetest.NewReader(m, m, follower)
 		read := func(id uint64) {
 			qs := []cachetest.Query{{Kind: cachetest.HasEdge, List: cachetest.Like(id)}}
 			if _, err := reader.Read(t.Context(), cachetest.Options{}, qs, make([]cachetest.Result, 1)); err != nil {
@@ -141,7 +139,7 @@ func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
 		}
 
 		read(0)
-		go poller.Run(t.Context(), cache.NewLogFollower(logs, 0), func(err error) { t.Error(err) })
+		go follower.Run(t.Context(), func(err error) { t.Error(err) })
 		time.Sleep(100 * time.Millisecond)
 
 		logs.logReads.Store(0)
@@ -161,20 +159,24 @@ func TestFollowerRejectsShardThatWentBack(t *testing.T) {
 	m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
 
 	logs := &followedLogs{Model: m, shards: m.Shards()}
-	follower := cache.NewLogFollower(logs, 0)
-	if _, err := cache.Positions(t.Context(), follower, []graph.Slot{1}); err != nil {
+	follower := cache.NewLogFollower(logs, time.Hour, 0)
+	follower.MarkRead(1, follower.Now())
+	if err := follower.PollOnce(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	round := follower.ObservedRound(1)
 
 	logs.Model = snapshot
-	positions, err := cache.Positions(t.Context(), follower, []graph.Slot{1})
-	if len(positions) > 0 || err == nil || !strings.Contains(err.Error(), "lost changes") {
-		t.Errorf("got the positions %v and the error %v, want only an error", positions, err)
+	if err := follower.PollOnce(t.Context()); err == nil || !strings.Contains(err.Error(), "lost changes") {
+		t.Errorf("got the error %v, want one about lost changes", err)
 	}
 
 	snapshot.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
-	if _, err := cache.Positions(t.Context(), follower, []graph.Slot{1}); err == nil || follower.Err() == nil {
+	if err := follower.PollOnce(t.Context()); err == nil || follower.Err() == nil {
 		t.Error("the error ended when the shard had caught up")
+	}
+	if follower.ObservedRound(1) != round {
+		t.Error("a round was published after the loss")
 	}
 }
 
@@ -200,10 +202,9 @@ func TestLogFollowerReportsOnlyRealLosses(t *testing.T) {
 	earlier := m.StaleLeader()
 	m.Apply(cachetest.Add(cachetest.Like(3), 100, 1))
 	logs := &laggingLogs{followedLogs: followedLogs{Model: m, shards: m.Shards()}, applied: m}
-	f := cache.NewLogFollower(logs, 0)
-	poll := func() error {
-		return f.Poll(t.Context(), []graph.Slot{0}, func(graph.Slot, graph.Position, graph.Position) {})
-	}
+	f := cache.NewLogFollower(logs, time.Hour, 0)
+	f.MarkRead(0, f.Now())
+	poll := func() error { return f.PollOnce(t.Context()) }
 	if err := poll(); err != nil {
 		t.Fatal(err)
 	}

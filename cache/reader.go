@@ -12,21 +12,21 @@ import (
 // Reader serves queries from cached entries if possible. Like storage, it returns a consistency token
 // that covers only the data that it has read.
 type Reader struct {
-	storage Storage
-	source  Source
-	poller  *Poller
-	hints   bitmapHints
-	batches sync.Pool // holds *batch
-	stats   Stats
+	storage  Storage
+	source   Source
+	follower *LogFollower
+	hints    bitmapHints
+	batches  sync.Pool // holds *batch
+	stats    Stats
 }
 
 // NewReader returns a Reader whose top cache tier is source.
-func NewReader(storage Storage, source Source, poller *Poller) *Reader {
+func NewReader(storage Storage, source Source, follower *LogFollower) *Reader {
 	return &Reader{
-		storage: storage,
-		source:  source,
-		poller:  poller,
-		batches: sync.Pool{New: func() any { return new(batch) }},
+		storage:  storage,
+		source:   source,
+		follower: follower,
+		batches:  sync.Pool{New: func() any { return new(batch) }},
 	}
 }
 
@@ -34,7 +34,7 @@ func NewReader(storage Storage, source Source, poller *Poller) *Reader {
 func (r *Reader) Stats() *Stats { return &r.stats }
 
 // Staleness returns the maximum age of a result from the cache.
-func (r *Reader) Staleness() time.Duration { return r.poller.bound }
+func (r *Reader) Staleness() time.Duration { return r.follower.bound }
 
 // Lookup stores the result of each row of lookups in results. It sends the rows that the cache cannot serve to
 // storage. The time window w applies only to edge counts. The lookups must be valid for the schema, and

@@ -57,7 +57,7 @@ func hasNeighbor(t *testing.T, r *Reader, ro graph.ReadOptions, neighbor uint64)
 func TestFallbackKeepsMaxStaleness(t *testing.T) {
 	l := &listStorage{requests: map[Kind]int{}}
 	for _, limit := range []time.Duration{time.Hour, 0} {
-		_, err := hasNeighbor(t, NewReader(l, l, NewPoller(time.Hour)), graph.ReadOptions{MaxStaleness: limit}, 1)
+		_, err := hasNeighbor(t, NewReader(l, l, NewLogFollower(nil, time.Hour, 0)), graph.ReadOptions{MaxStaleness: limit}, 1)
 		if err != nil || l.opts.MaxStaleness != limit {
 			t.Errorf("storage got the limit %v and the read got error %v; want %v", l.opts.MaxStaleness, err, limit)
 		}
@@ -66,9 +66,9 @@ func TestFallbackKeepsMaxStaleness(t *testing.T) {
 
 // An overflowed token may have lost the position of any slot, so the cache cannot honor it.
 func TestOverflowedTokenBypassesCache(t *testing.T) {
-	l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
-	poller.record(0, time.Now(), 1, 0)
-	_, err := hasNeighbor(t, NewReader(l, l, poller),
+	l, follower := &listStorage{edges: 5, requests: map[Kind]int{}}, NewLogFollower(nil, time.Hour, 0)
+	follower.publishSlot(0, follower.Now(), 1, 0)
+	_, err := hasNeighbor(t, NewReader(l, l, follower),
 		graph.ReadOptions{Token: &graph.Token{Overflow: true}}, 2)
 	if err != nil || l.requests[0] != 1 || l.requests[KindNewestEdges] != 0 {
 		t.Errorf("got requests %v and error %v, want only a storage read", l.requests, err)
@@ -85,9 +85,9 @@ func TestTokenMinPosition(t *testing.T) {
 		{graph.Token{Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 9}}}, 1},
 		{graph.Token{Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 0}}}, 0},
 	} {
-		l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
-		poller.record(0, time.Now(), 1, 0)
-		got, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{Token: &c.token}, 2)
+		l, follower := &listStorage{edges: 5, requests: map[Kind]int{}}, NewLogFollower(nil, time.Hour, 0)
+		follower.publishSlot(0, follower.Now(), 1, 0)
+		got, err := hasNeighbor(t, NewReader(l, l, follower), graph.ReadOptions{Token: &c.token}, 2)
 		if err != nil || got.Position(0) != c.want {
 			t.Errorf("token %+v: got %+v, %v; want position %d", c.token, got, err, c.want)
 		}
@@ -111,9 +111,9 @@ func (leaderlessStorage) Load(context.Context, []Request, []Entry) error {
 // Followers can serve queries while a shard has no leader to load entries from.
 func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
-	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), 1, 0)
-	_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{}, 5)
+	follower := NewLogFollower(nil, time.Hour, 0)
+	follower.publishSlot(0, follower.Now(), 1, 0)
+	_, err := hasNeighbor(t, NewReader(l, l, follower), graph.ReadOptions{}, 5)
 	if err != nil || l.requests[0] != 1 {
 		t.Errorf("got %d storage reads, error %v; want 1, nil", l.requests[0], err)
 	}
@@ -133,8 +133,8 @@ func (s partialSource) Load(ctx context.Context, reqs []Request, got []Entry) er
 
 func TestReadUsesPartialLoad(t *testing.T) {
 	l := &listStorage{edges: 5, requests: map[Kind]int{}}
-	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), 1, 0)
+	follower := NewLogFollower(nil, time.Hour, 0)
+	follower.publishSlot(0, follower.Now(), 1, 0)
 	var qs []graph.Lookup
 	for id := range uint64(10) {
 		qs = append(qs, graph.Lookup{
@@ -142,7 +142,7 @@ func TestReadUsesPartialLoad(t *testing.T) {
 		})
 	}
 	results := make([]graph.LookupResult, len(qs))
-	r := NewReader(l, NewSingleFlight(partialSource{l}), poller)
+	r := NewReader(l, NewSingleFlight(partialSource{l}), follower)
 	_, err := r.Lookup(t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results)
 	if err != nil || l.requests[0] != 5 || !results[1].Found {
 		t.Errorf("got %d storage reads, error %v; want 5, nil", l.requests[0], err)
@@ -169,9 +169,9 @@ func TestLongListsPreferBitmaps(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := &listStorage{edges: c.edges, bitmaps: c.bitmaps, requests: map[Kind]int{}}
-			poller := NewPoller(time.Hour)
-			r := NewReader(l, l, poller)
-			poller.record(0, time.Now(), 1, 0)
+			follower := NewLogFollower(nil, time.Hour, 0)
+			r := NewReader(l, l, follower)
+			follower.publishSlot(0, follower.Now(), 1, 0)
 			for range 1000 {
 				if _, err := hasNeighbor(t, r, graph.ReadOptions{}, 5); err != nil {
 					t.Fatal(err)
@@ -189,9 +189,9 @@ func TestLongListsPreferBitmaps(t *testing.T) {
 func TestBitmapsAreRequestedByDensity(t *testing.T) {
 	for idShift, want := range map[int]int{0: 10, 5: 10, 8: 0, 50: 0} {
 		l := &listStorage{edges: MaxNewestEdges + 1, bitmaps: true, idShift: idShift, requests: map[Kind]int{}}
-		poller := NewPoller(time.Hour)
-		poller.record(0, time.Now(), 1, 0)
-		r := NewReader(l, l, poller)
+		follower := NewLogFollower(nil, time.Hour, 0)
+		follower.publishSlot(0, follower.Now(), 1, 0)
+		r := NewReader(l, l, follower)
 		for range 10 {
 			if _, err := hasNeighbor(t, r, graph.ReadOptions{}, 5); err != nil {
 				t.Fatal(err)
@@ -245,11 +245,11 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 
 // No entry holds periods. A request for one would name a list that does not exist.
 func TestWindowsOfMetricsLoadNoEntries(t *testing.T) {
-	l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
-	poller.record(0, time.Now(), 1, 0)
+	l, follower := &listStorage{edges: 5, requests: map[Kind]int{}}, NewLogFollower(nil, time.Hour, 0)
+	follower.publishSlot(0, follower.Now(), 1, 0)
 	qs := []graph.Lookup{{Kind: graph.LookupPeriods, Metric: 1}, {Kind: graph.LookupSeries, Metric: 1}}
 
-	_, err := NewReader(l, l, poller).Lookup(
+	_, err := NewReader(l, l, follower).Lookup(
 		t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), make([]graph.LookupResult, len(qs)))
 	if err != nil || l.requests[0] != len(qs) || len(l.requests) != 1 {
 		t.Errorf("got requests %v and error %v, want only storage reads", l.requests, err)

@@ -54,7 +54,7 @@ type PollFunc func(slot graph.Slot, at, head graph.Position)
 
 // Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {
-	// Poll calls emit, possibly concurrently, for each slot. It passes a change log position that is
+	// Poll calls emit, possibly concurrently, once for each slot. It passes a change log position that is
 	// at or after the slot's last change. Poll must be linearizable: the positions include every
 	// write acknowledged before the call. Slots whose leader does not respond in time are omitted.
 	Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error

@@ -44,8 +44,9 @@ func TestConformance(t *testing.T) {
 // Inverse edges are applied asynchronously, so an inverse list cannot decide whether an edge
 // exists.
 func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
-	m, poller := cachetest.NewModel(16), cache.NewPoller(time.Hour)
-	r := cachetest.NewReader(m, m, poller)
+	m := cachetest.NewModel(16)
+	follower := cache.NewLogFollower(m, time.Hour, 0)
+	r := cachetest.NewReader(m, m, follower)
 	for _, dir := range []graph.Direction{graph.Out, graph.In} {
 		l := cachetest.Like(1)
 		l.Dir = dir
@@ -59,8 +60,8 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 			_, reads = m.Calls()
 			return reads
 		}
-		before := read() // The poller polls only slots that have been read.
-		if err := poller.PollOnce(t.Context(), m); err != nil {
+		before := read() // The follower polls only slots that have been read.
+		if err := follower.PollOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if readStorage := read() > before; readStorage != in {
@@ -70,8 +71,9 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 }
 
 func TestMemoryHitRarelyAllocates(t *testing.T) {
-	m, poller := cachetest.NewModel(64), cache.NewPoller(time.Hour)
-	r := cachetest.NewReader(m, newMemoryTier(t, m), poller)
+	m := cachetest.NewModel(64)
+	follower := cache.NewLogFollower(m, time.Hour, 0)
+	r := cachetest.NewReader(m, newMemoryTier(t, m), follower)
 	likes, likers := cachetest.Like(1), graph.ListKey{Vertex: graph.Vertex{Type: 2}, Type: 1, Dir: graph.In}
 
 	var notes []uint64
@@ -96,8 +98,8 @@ func TestMemoryHitRarelyAllocates(t *testing.T) {
 		}
 	}
 
-	read() // The poller polls only slots that have been read.
-	if err := poller.PollOnce(t.Context(), m); err != nil {
+	read() // The follower polls only slots that have been read.
+	if err := follower.PollOnce(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 

@@ -62,8 +62,8 @@ type Reader struct {
 }
 
 // NewReader is like cache.NewReader.
-func NewReader(storage Storage, source cache.Source, poller *cache.Poller) *Reader {
-	return &Reader{cache.NewReader(lookupStorage{storage}, source, poller), storage}
+func NewReader(storage Storage, source cache.Source, follower *cache.LogFollower) *Reader {
+	return &Reader{cache.NewReader(lookupStorage{storage}, source, follower), storage}
 }
 
 // Read is like Storage.Read, but uses the cache. It sends all lookups that have the same time window in

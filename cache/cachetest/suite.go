@@ -46,12 +46,11 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := NewModel(8)
-			w := &harness{t: t, m: m, s: build(t, m), poller: cache.NewPoller(stalenessBound)}
-			w.follower = cache.NewLogFollower(m, 1<<20)
-			w.poller.UseFollower(w.follower)
-			w.reader = NewReader(m, w.s.Source, w.poller)
+			w := &harness{t: t, m: m, s: build(t, m)}
+			w.follower = cache.NewLogFollower(m, stalenessBound, 1<<20)
+			w.reader = NewReader(m, w.s.Source, w.follower)
 
-			for s := range m.Slots { // Read every slot once, because the poller ignores unread slots.
+			for s := range m.Slots { // Read every slot once, because the follower ignores unread slots.
 				w.read(has(Like(uint64(s)), 1))
 			}
 			c.run(t, w)
@@ -63,7 +62,6 @@ type harness struct {
 	t        *testing.T
 	m        *Model
 	s        Stack
-	poller   *cache.Poller
 	follower *cache.LogFollower
 	reader   *Reader
 	token    graph.Token
@@ -89,7 +87,7 @@ func (h *harness) sync() {
 	if h.s.Feed != nil {
 		h.s.Feed(h.t)
 	}
-	if err := h.poller.PollOnce(context.Background(), h.follower); err != nil {
+	if err := h.follower.PollOnce(context.Background()); err != nil {
 		h.t.Fatal(err)
 	}
 }

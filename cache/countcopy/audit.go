@@ -54,7 +54,7 @@ func (c *Copies) audit(ctx context.Context, t *table, ids []uint64, onMismatch f
 	for i, row := range rows {
 		v := t.vertex(ids[i])
 		slot := graph.SlotOf(v)
-		through := c.progress[slot].Load().Through
+		through := c.cfg.Follower.ObservedRound(slot).Through
 		records, cell := t.find(v.Hash())
 		hasCopy := records != nil && records.read(cell, record)
 

@@ -30,9 +30,7 @@ type Storage interface {
 
 // Config configures Copies.
 type Config struct {
-	Storage Storage
-	// Poller schedules the rounds of Follower, and has the staleness bound.
-	Poller   *cache.Poller
+	Storage  Storage
 	Follower *cache.LogFollower
 
 	// Redis, if non-nil, provides the packed counts from which most copies are made. See Copies.Load.
@@ -70,7 +68,6 @@ type Copies struct {
 	mu     sync.Mutex // serializes the changes of tables
 	tables atomic.Pointer[tableSet]
 
-	progress [graph.NumSlots]atomic.Pointer[progress] // nil until the first round
 	// changed holds, for each slot, a position after which no change is in any of its copies. A copy can be ahead of
 	// the progress, and the token of a read must cover all that it has seen.
 	changed [graph.NumSlots]cache.AtomicPosition
@@ -97,7 +94,7 @@ type wantedCopy struct {
 	id    uint64
 }
 
-// New returns Copies that observe cfg.Follower. They need Run, and the Poller must run too.
+// New returns Copies that observe cfg.Follower. They need Run, and the follower must run too.
 func New(cfg Config) *Copies {
 	c := &Copies{
 		cfg:       cfg,

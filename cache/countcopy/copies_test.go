@@ -169,8 +169,7 @@ func (c *cluster) newGateway(configure ...func(*Config)) *gateway {
 	g := &gateway{cluster: c, started: time.Now()}
 	cfg := Config{
 		Storage:   c,
-		Poller:    cache.NewPoller(bound),
-		Follower:  cache.NewLogFollower(c, 0),
+		Follower:  cache.NewLogFollower(c, bound, 0),
 		Peers:     func() []ListFunc { return nil },
 		Reserve:   func(bytes int) bool { g.reserved.Add(int64(bytes)); return true },
 		MaxCopies: math.MaxInt,
@@ -182,7 +181,7 @@ func (c *cluster) newGateway(configure ...func(*Config)) *gateway {
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var workers sync.WaitGroup
-	workers.Go(func() { cfg.Poller.Run(ctx, cfg.Follower, func(error) {}) })
+	workers.Go(func() { cfg.Follower.Run(ctx, func(error) {}) })
 	workers.Go(func() { g.Run(ctx, func(graph.Vertex) { g.mismatches.Add(1) }) })
 	c.t.Cleanup(func() {
 		cancel()
@@ -426,7 +425,7 @@ func TestIdleNodeStopsFollowing(t *testing.T) {
 func TestSkippedLogDropsChangedCopies(t *testing.T) {
 	run(t, func(c *cluster) {
 		logs := &trimmingLogs{cluster: c}
-		g := c.newGateway(func(cfg *Config) { cfg.Follower = cache.NewLogFollower(logs, 0) })
+		g := c.newGateway(func(cfg *Config) { cfg.Follower = cache.NewLogFollower(logs, bound, 0) })
 		qs := viewsPage(firstNotes(5)...)
 		g.warm(qs)
 
@@ -456,11 +455,11 @@ func TestElectionDropsOnlyUnconfirmedCopies(t *testing.T) {
 		g := c.newGateway()
 		g.warm(viewsPage(1))
 		slot := graph.SlotOf(note(1))
-		p := g.progress[slot].Load()
+		p := g.cfg.Follower.ObservedRound(slot)
 		g.loaded[slot].Raise(p.Through + 5)
 
 		afterElectionAt := func(base graph.Position) (copies int64) {
-			next := p.Round
+			next := *p
 			next.History = p.History.Start(77, uint64(base))
 			g.dropUnconfirmed(&next)
 			copies, _ = g.Size()

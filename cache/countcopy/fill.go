@@ -180,9 +180,9 @@ func (c *Copies) fill(ctx context.Context, t *table, ids []uint64) {
 
 	// This node may not have read some of the shards yet, so their first rounds need time.
 	for _, shard := range c.meta.Owners() {
-		c.cfg.Poller.MarkRead(shard.First)
+		c.cfg.Follower.MarkRead(shard.First, c.cfg.Follower.Now())
 	}
-	_ = wait.Sleep(ctx, c.cfg.Poller.Bound()/4)
+	_ = wait.Sleep(ctx, c.cfg.Follower.Bound()/4)
 
 	for batch := range slices.Chunk(ids, cache.MaxLoads) {
 		if c.cfg.Redis != nil {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
-	"time"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
@@ -14,35 +12,24 @@ import (
 
 var errOvertaken = errors.New("a count has changed again while it was being read")
 
-// A progress states that all copies in a range of slots include the changes of a round.
-type progress struct {
-	cache.Round
-	// isRead is set by the first read of each partition that relies on the progress. That read asks for further rounds.
-	// With one flag for the whole shard, one half of a split might get none until its progress had expired.
-	isRead [numPartitions]atomic.Bool
-}
-
-// isFollowed reports whether the progress of a slot is within the staleness bound.
+// isFollowed reports whether the copies of a slot are within the staleness bound.
 func (c *Copies) isFollowed(slot graph.Slot) bool {
-	p := c.progress[slot].Load()
-	return p != nil && time.Since(p.Began) <= c.cfg.Poller.Bound()
+	f := c.cfg.Follower
+	return f.IsFresh(f.ObservedRound(slot), f.Now())
 }
 
-// progressSince returns the progress of a slot, or nil if its round began before oldest. It also keeps the slot's shard
-// followed.
-func (c *Copies) progressSince(slot graph.Slot, oldest time.Time) *progress {
-	p := c.progress[slot].Load()
-	if p == nil || p.Began.Before(oldest) {
+// freshRound returns the round whose changes all copies of a slot include, or nil if it is too old. It also keeps the
+// slot's shard followed.
+func (c *Copies) freshRound(slot graph.Slot, now cache.Moment) *cache.Round {
+	f := c.cfg.Follower
+	f.MarkRead(slot, now)
+
+	round := f.ObservedRound(slot)
+	if !f.IsFresh(round, now) {
 		c.lateSlot.Store(int32(slot) + 1)
-		c.cfg.Poller.MarkRead(slot)
 		return nil
 	}
-
-	if isRead := &p.isRead[slot/slotsPerPartition]; !isRead.Load() {
-		isRead.Store(true)
-		c.cfg.Poller.MarkRead(slot)
-	}
-	return p
+	return round
 }
 
 // Changed implements cache.LogObserver.
@@ -72,9 +59,9 @@ func (c *Copies) Discard(slot graph.Slot) {
 	c.Skipped(slot)
 }
 
-// Followed implements cache.LogObserver. After a failure, the copies remain dirty and their progress grows old.
-func (c *Copies) Followed(ctx context.Context, round cache.Round) error {
-	c.dropUnconfirmed(&round)
+// Followed implements cache.LogObserver. After a failure, the copies remain dirty and their round grows old.
+func (c *Copies) Followed(ctx context.Context, round *cache.Round) error {
+	c.dropUnconfirmed(round)
 
 	for _, t := range c.currentTables() {
 		ids := t.dirtyIDs(round.First, round.Last)
@@ -82,11 +69,6 @@ func (c *Copies) Followed(ctx context.Context, round cache.Round) error {
 		if err := c.load(ctx, t, ids); err != nil {
 			return err
 		}
-	}
-
-	p := &progress{Round: round}
-	for slot := round.First; slot <= round.Last; slot++ {
-		c.progress[slot].Store(p)
 	}
 	return nil
 }
@@ -96,7 +78,7 @@ func (c *Copies) Followed(ctx context.Context, round cache.Round) error {
 // follower cannot notice that, because it has not read them.
 func (c *Copies) dropUnconfirmed(round *cache.Round) {
 	for slot := round.First; slot <= round.Last; slot++ {
-		p := c.progress[slot].Load()
+		p := c.cfg.Follower.ObservedRound(slot)
 		if p == nil || p.History == round.History {
 			continue
 		}
@@ -133,7 +115,7 @@ func (c *Copies) load(ctx context.Context, t *table, ids []uint64) error {
 func (c *Copies) store(t *table, id uint64, record []uint32, version graph.ReadVersion, invalidations uint64) bool {
 	v := t.vertex(id)
 	slot := graph.SlotOf(v)
-	if c.progress[slot].Load() == nil {
+	if c.cfg.Follower.ObservedRound(slot) == nil {
 		return false // The slot has no history yet with which dropUnconfirmed could compare.
 	}
 

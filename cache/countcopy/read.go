@@ -3,7 +3,6 @@ package countcopy
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
@@ -24,9 +23,9 @@ type read struct {
 }
 
 type row struct {
-	hash     uint64
-	progress *progress // nil if the slot has none within the staleness bound
-	record   []uint32  // nil if the next tier must serve the row
+	hash   uint64
+	round  *cache.Round // nil if the slot has none within the staleness bound
+	record []uint32     // nil if the next tier must serve the row
 }
 
 // Lookup serves the counts among qs that have usable copies, and passes all other rows to next in one call.
@@ -34,7 +33,7 @@ func (c *Copies) Lookup(
 	ctx context.Context, next cache.LookupReader, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window,
 	results []graph.LookupResult,
 ) (*graph.Token, error) {
-	isTooOld := ro.MaxStaleness > 0 && ro.MaxStaleness < c.cfg.Poller.Bound()
+	isTooOld := ro.MaxStaleness > 0 && ro.MaxStaleness < c.cfg.Follower.Bound()
 	if ro.NeedsLeader() || ro.PreferLeader || isTooOld || !w.IsAll() || c.cfg.MaxCopies == 0 {
 		return next.Lookup(ctx, ro, qs, w, results)
 	}
@@ -94,11 +93,11 @@ func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
 	r.records = slices.Grow(r.records[:0], len(ids)*t.width)[:len(ids)*t.width]
 	r.hits = r.hits[:0]
 
-	// The progress is loaded before the record, which therefore includes at least what the progress says.
-	oldest := time.Now().Add(-c.cfg.Poller.Bound())
+	// The round is loaded before the record, which therefore includes at least the changes of that round.
+	now := c.cfg.Follower.Now()
 	for i, id := range ids {
 		hash := t.vertex(id).Hash()
-		r.rows[i] = row{hash: hash, progress: c.progressSince(graph.SlotOfHash(hash), oldest)}
+		r.rows[i] = row{hash: hash, round: c.freshRound(graph.SlotOfHash(hash), now)}
 	}
 
 	// Most records are not in the CPU's cache. In a short loop, the CPU waits for many of them at once.
@@ -120,7 +119,7 @@ func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
 
 		slot := graph.SlotOfHash(row.hash)
 		record := r.records[i*t.width:][:t.width]
-		isFresh := row.progress != nil && r.session.Requirement(slot, slot).MetAt(row.progress.Through)
+		isFresh := row.round != nil && r.session.Requirement(slot, slot).MetAt(row.round.Through)
 		if isFresh && records.read(cell, record) {
 			row.record = record
 			r.hits = append(r.hits, ids[i])

@@ -25,11 +25,11 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	audit := cache.NewAuditor(w.tier, w.m, w.poller)
+	audit := cache.NewAuditor(w.tier, w.m, w.follower)
 	found := make(chan cache.Key, 1000)
 	running.Go(func() { audit.Run(ctx, func(k cache.Key, err error) { found <- k }) })
-	reader := cachetest.NewReader(w.m, audit, w.poller)
-	must(t, w.poller.PollOnce(t.Context(), w.m))
+	reader := cachetest.NewReader(w.m, audit, w.follower)
+	must(t, w.follower.PollOnce(t.Context()))
 	q := count(1)
 	q.Slot = 1
 	read := func() uint64 {

@@ -93,15 +93,15 @@ func benchNote(id uint64) graph.ListKey {
 
 // reader returns a Reader that has polled every slot, with polls that outlast the benchmark.
 func (e *benchEnv) reader(b *testing.B, s cache.Source) *cachetest.Reader {
-	poller := cache.NewPoller(time.Hour)
-	r := cachetest.NewReader(e.m, s, poller)
+	follower := cache.NewLogFollower(e.m, time.Hour, 0)
+	r := cachetest.NewReader(e.m, s, follower)
 	var qs []cachetest.Query
 	for id := range uint64(graph.NumSlots) {
 		qs = append(qs, e.count(id))
 	}
 	_, err := r.Read(b.Context(), cachetest.Options{}, qs, make([]cachetest.Result, len(qs)))
 	must(b, err)
-	must(b, poller.PollOnce(b.Context(), e.m))
+	must(b, follower.PollOnce(b.Context()))
 	return r
 }
 

@@ -45,7 +45,7 @@ func TestLateFillIsRejected(t *testing.T) {
 	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	held := &hookedSource{Source: w.m}
 	tier := NewTier(testTierConfig(), clientOf(t, s), held)
-	slow := cachetest.NewReader(w.m, tier, w.poller)
+	slow := cachetest.NewReader(w.m, tier, w.follower)
 	must(t, w.feeder.Sync(t.Context()))
 	for i, c := range []cachetest.Query{
 		{Kind: cachetest.CountEdges, List: cachetest.Like(1), Page: cache.PageQuery{}.AllTime()},
@@ -64,7 +64,7 @@ func TestLateFillIsRejected(t *testing.T) {
 			t.Errorf("query %d: %d fills rejected and %d accepted, want all rejected",
 				i, st.FillsRejected.Load(), st.Fills.Load())
 		}
-		must(t, w.poller.PollOnce(t.Context(), w.m))
+		must(t, w.follower.PollOnce(t.Context()))
 		w.checkRead(c)
 		w.checkRead(c)
 	}
@@ -125,7 +125,7 @@ func TestCachedListKeepsNewestEdges(t *testing.T) {
 		}
 		nearLimit := n >= 999 && n <= 1001
 		if nearLimit || n == 1500 {
-			must(t, w.poller.PollOnce(t.Context(), w.m))
+			must(t, w.follower.PollOnce(t.Context()))
 			for _, q := range []cachetest.Query{
 				page(1), page(999), page(1000), page(1001),
 				{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()},
@@ -160,7 +160,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	w.checkRead(all)
 	add(700, 1200) // The feeder adds these edges to the cached entry in Lua.
 	must(t, w.feeder.Sync(t.Context()))
-	must(t, w.poller.PollOnce(t.Context(), w.m))
+	must(t, w.follower.PollOnce(t.Context()))
 	hits := w.tier.Stats().Hits.Load()
 	_, reads := w.m.Calls()
 	var got []cache.Edge
@@ -205,7 +205,7 @@ func TestSharedServer(t *testing.T) {
 		w.m.Apply(cachetest.Add(cachetest.Like(1), i, int64(i)))
 	}
 	for round := range uint64(5) {
-		must(t, w.poller.PollOnce(ctx, w.m))
+		must(t, w.follower.PollOnce(ctx))
 		w.checkRead(cachetest.Query{
 			Kind: cachetest.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime(),
 		})
@@ -328,7 +328,7 @@ func TestHugeIDsUseLittleMemory(t *testing.T) {
 			likes++
 		}
 		must(t, w.feeder.Sync(t.Context()))
-		must(t, w.poller.PollOnce(t.Context(), w.m))
+		must(t, w.follower.PollOnce(t.Context()))
 		for range 2 {
 			for _, p := range neighbors {
 				for _, neighbor := range []uint64{p, p + 1, p - 1} {
@@ -369,13 +369,13 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 				tier := newTier(TierConfig{}, r, cache.NewSingleFlight(m))
 				defer tier.Close()
 				hot := cache.NewMemoryTier(tier, cache.NewTopK(64), 1<<20)
-				poller := cache.NewPoller(time.Second)
-				reader := cachetest.NewReader(m, hot, poller)
+				follower := cache.NewLogFollower(m, time.Second, 0)
+				reader := cachetest.NewReader(m, hot, follower)
 				ctx, stop := context.WithCancel(t.Context())
 				var running sync.WaitGroup
 				defer running.Wait()
 				defer stop()
-				running.Go(func() { poller.Run(ctx, m, func(err error) { t.Error(err) }) })
+				running.Go(func() { follower.Run(ctx, func(err error) { t.Error(err) }) })
 				running.Go(func() {
 					newFeeder(FeederConfig{}, r.modelRedis, m).Run(ctx, func(err error) { t.Error(err) })
 				})

@@ -25,12 +25,12 @@ const envBound = time.Hour
 
 // redisEnv connects a tier and a feeder to a real Redis and a storage model.
 type redisEnv struct {
-	t      *testing.T
-	m      *cachetest.Model
-	tier   *Tier
-	feeder *Feeder
-	poller *cache.Poller
-	reader *cachetest.Reader
+	t        *testing.T
+	m        *cachetest.Model
+	tier     *Tier
+	feeder   *Feeder
+	follower *cache.LogFollower
+	reader   *cachetest.Reader
 }
 
 func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClient) *redisEnv {
@@ -38,14 +38,14 @@ func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClien
 	m.RecordHistory = true
 	w := &redisEnv{
 		t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m),
-		poller: cache.NewPoller(envBound),
+		follower: cache.NewLogFollower(m, envBound, 0),
 	}
 	t.Cleanup(w.tier.Close)
-	w.reader = cachetest.NewReader(m, cache.NewSingleFlight(w.tier), w.poller)
+	w.reader = cachetest.NewReader(m, cache.NewSingleFlight(w.tier), w.follower)
 	for s := range uint64(16) {
 		w.checkRead(count(s))
 	}
-	must(t, w.poller.PollOnce(t.Context(), m))
+	must(t, w.follower.PollOnce(t.Context()))
 	return w
 }
 
@@ -206,7 +206,7 @@ func TestOneLoadPerGateway(t *testing.T) {
 	loads, _ := w.m.Calls()
 	var all sync.WaitGroup
 	for range 4 {
-		reader := cachetest.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, clientOf(t, s), w.m)), w.poller)
+		reader := cachetest.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, clientOf(t, s), w.m)), w.follower)
 		for range 16 {
 			all.Go(func() {
 				q := count(3)

@@ -323,9 +323,9 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	must(b, admin.FlushAll(ctx).Err())
 	must(b, admin.ConfigSet(ctx, "maxmemory", fmt.Sprint(before+all/4)).Err())
 	must(b, feeder.Sync(ctx))
-	poller := cache.NewPoller(time.Second)
-	reader := cachetest.NewReader(w.m, lruRecorder{hot, c}, poller)
-	running.Go(func() { poller.Run(ctx, w.m, func(err error) { b.Error(err) }) })
+	follower := cache.NewLogFollower(w.m, time.Second, 0)
+	reader := cachetest.NewReader(w.m, lruRecorder{hot, c}, follower)
+	running.Go(func() { follower.Run(ctx, func(err error) { b.Error(err) }) })
 	running.Go(func() { feeder.Run(ctx, func(err error) { b.Error(err) }) })
 	read := func(qs []cachetest.Query) {
 		storageReads := reader.Stats().StorageReads.Load()

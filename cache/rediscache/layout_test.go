@@ -168,8 +168,9 @@ func (s *constantSource) Load(_ context.Context, reqs []cache.Request, got []cac
 
 // newEntryChecker returns a function that runs all kinds of query on a value, unless decoding rejects it.
 func newEntryChecker() func(t *testing.T, kind uint8, value []byte) {
-	m, source, poller := cachetest.NewModel(1), new(constantSource), cache.NewPoller(time.Hour)
-	reader := cachetest.NewReader(m, source, poller)
+	m, source := cachetest.NewModel(1), new(constantSource)
+	follower := cache.NewLogFollower(m, time.Hour, 0)
+	reader := cachetest.NewReader(m, source, follower)
 	l := cachetest.Like(1)
 	qs := append(m.FeedPage(l, "a", 1, 9, 1<<63),
 		cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 9}.AllTime()},
@@ -186,8 +187,8 @@ func newEntryChecker() func(t *testing.T, kind uint8, value []byte) {
 		must(t, e.Verify(&e))
 
 		source.entry = e
-		for range 2 { // The first read makes the poller track the slot.
-			must(t, poller.PollOnce(t.Context(), m))
+		for range 2 { // The first read makes the follower track the slot.
+			must(t, follower.PollOnce(t.Context()))
 			_, err = reader.Read(t.Context(), cachetest.Options{}, qs, make([]cachetest.Result, len(qs)))
 			must(t, err)
 		}

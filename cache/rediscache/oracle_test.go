@@ -47,19 +47,17 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond}, dial(),
 			cache.NewSingleFlight(slowLoads{o.m}))
 		t.Cleanup(tier.Close)
-		poller := cache.NewPoller(oracleBound)
-		follower := cache.NewLogFollower(o.m, memoryBytes)
-		poller.UseFollower(follower)
+		follower := cache.NewLogFollower(o.m, oracleBound, memoryBytes)
 		hot := cache.NewMemoryTier(tier, cache.NewTopK(64), memoryBytes)
 		o.memory = hot
-		audit := cache.NewAuditor(hot, o.m, poller)
-		running.Go(func() { poller.Run(ctx, follower, func(err error) { t.Error(err) }) })
+		audit := cache.NewAuditor(hot, o.m, follower)
+		running.Go(func() { follower.Run(ctx, func(err error) { t.Error(err) }) })
 		running.Go(func() {
 			audit.Run(ctx, func(k cache.Key, err error) { t.Errorf("audit mismatch for %v: %v", k, err) })
 		})
 		o.tiers = append(o.tiers, tier)
 		o.audits = append(o.audits, audit)
-		o.readers = append(o.readers, cachetest.NewReader(o.m, audit, poller))
+		o.readers = append(o.readers, cachetest.NewReader(o.m, audit, follower))
 	}
 	f := NewFeeder(FeederConfig{Tick: 20 * time.Millisecond}, dial(withFeederOptions), o.m)
 	running.Go(func() { f.Run(ctx, func(error) {}) })

@@ -44,12 +44,12 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		}
 	}
 	storage := slowStorage{m, 300 * time.Microsecond}
-	poller := cache.NewPoller(time.Hour)
+	follower := cache.NewLogFollower(m, time.Hour, 0)
 	feeder := NewFeeder(FeederConfig{}, clientOf(b, s, withFeederOptions), m)
 	gateway := func() func(cachetest.Query) {
 		hot := cache.NewMemoryTier(NewTier(TierConfig{}, clientOf(b, s), cache.NewSingleFlight(storage)),
 			cache.NewTopK(4096), 1<<24)
-		r := cachetest.NewReader(storage, hot, poller)
+		r := cachetest.NewReader(storage, hot, follower)
 		return func(q cachetest.Query) {
 			_, err := r.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q},
 				make([]cachetest.Result, 1))
@@ -61,11 +61,11 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 			make([]cachetest.Result, 1))
 		must(b, err)
 	}
-	for range 2 { // Read every slot so that the poller tracks it.
+	for range 2 { // Read every slot so that the follower tracks it.
 		for id := range uint64(16) {
 			gateway()(benchQuery(m, id, 1))
 		}
-		must(b, poller.PollOnce(b.Context(), m))
+		must(b, follower.PollOnce(b.Context()))
 	}
 	var none, hangs, killed []time.Duration
 	for b.Loop() {

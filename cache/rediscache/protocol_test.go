@@ -21,7 +21,7 @@ func TestProtocolHolds(t *testing.T) {
 		f := allFaults()
 		f.slowLoads = seed%3 == 0
 		f.feedPages = seed%4 < 2
-		f.followsLogs = seed%5 > 0
+		f.sharedSlots = seed%5 > 0
 		s, violation := simulate(t, seed, f, 60)
 		if violation != nil {
 			t.Fatalf("seed %d: %v\n%s", seed, violation, strings.Join(s.trace, "\n"))
@@ -41,12 +41,12 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"cutoff includes the neighbor": 4294, "shared loads are checked": 469,
+		"cutoff includes the neighbor": 4298, "shared loads are checked": 469,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },
-		"gateways notice trims":          func(f *simFaults) { f.followsLogs, f.hidesTrims = true, true },
-		"gateways notice splits":         func(f *simFaults) { f.followsLogs, f.hidesSplits = true, true },
+		"gateways notice trims":          func(f *simFaults) { f.sharedSlots, f.hidesTrims = true, true },
+		"gateways notice splits":         func(f *simFaults) { f.sharedSlots, f.hidesSplits = true, true },
 		"leaders are polled":             func(f *simFaults) { f.noPolls = true },
 		"polls are linearizable":         func(f *simFaults) { f.unconfirmed = true },
 		"memory tier checks positions":   func(f *simFaults) { f.naiveMemory = true },

@@ -108,7 +108,7 @@ func TestReshardingUnderChanges(t *testing.T) {
 			round := func() error { return w.feeder.Sync(t.Context()) }
 			change := func(neighbor uint64) {
 				w.m.Apply(cachetest.Add(cachetest.Like(5), neighbor, 1), cachetest.Add(cachetest.Like(21), neighbor, 1))
-				must(t, w.poller.PollOnce(t.Context(), w.m))
+				must(t, w.follower.PollOnce(t.Context()))
 				w.checkRead(count(5))
 				w.checkRead(count(21))
 			}

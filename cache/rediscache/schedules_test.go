@@ -23,7 +23,7 @@ type scenario struct {
 	redis     *modelRedis
 	tier      *Tier
 	feeder    *Feeder
-	leaders   cache.Leaders
+	leaders   cache.Logs
 	source    cache.Source // top tier
 	afterLoad func()       // called once, after an entry is loaded and before it is stored in Redis
 	violation error        // first incorrect result
@@ -74,13 +74,13 @@ func (sc *scenario) feed() {
 // checkRead polls the leaders and runs q. It sets sc.violation if the result is stale or wrong.
 func (sc *scenario) checkRead(q cachetest.Query, tok graph.Token) (cachetest.Result, graph.Token) {
 	sc.t.Helper()
-	poller := cache.NewPoller(time.Hour)
-	reader := cachetest.NewReader(sc.m, sc.source, poller)
+	follower := cache.NewLogFollower(sc.leaders, time.Hour, 0)
+	reader := cachetest.NewReader(sc.m, sc.source, follower)
 	q.Slot = sc.m.SlotOf(q.List.Vertex)
 	results := make([]cachetest.Result, 1)
 	_, err := reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, results)
 	must(sc.t, err)
-	must(sc.t, poller.PollOnce(context.Background(), sc.leaders))
+	must(sc.t, follower.PollOnce(context.Background()))
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Token: tok}
 	sc.tier.rebuilds = cache.NewRebuildLimiter()
 	time.Sleep(2 * time.Millisecond) // The model can order writes and reads only if time passes.
@@ -325,7 +325,7 @@ func TestCounterexamples(t *testing.T) {
 			q := cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
 			a, tok := w.checkRead(q, graph.Token{}) // served by storage because Redis is behind
 			// Continue on a gateway whose polls predate the change.
-			w.leaders = outdatedLeaders{}
+			w.leaders = cachetest.NewModel(w.m.Slots)
 			q.Page.From = &a.Edges[1]
 			w.checkRead(q, tok)
 		}, nil},
@@ -398,16 +398,6 @@ func (sc *scenario) reads(f func()) int {
 	f()
 	_, after := sc.m.Calls()
 	return after - before
-}
-
-// outdatedLeaders reports position 0 for every slot.
-type outdatedLeaders struct{}
-
-func (outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
-	for _, s := range slots {
-		emit(s, 0, 0)
-	}
-	return nil
 }
 
 // An unreachable server must not affect the slots on other servers.

@@ -39,7 +39,7 @@ type simFaults struct {
 	groupCommit   bool
 	slowLoads     bool // loaded entries take long to reach the gateway
 	feedPages     bool // edges have attributes, and clients also read whole pages at the same time
-	followsLogs   bool // gateways answer their polls from the change logs, and each slot has two vertices
+	sharedSlots   bool // each slot has two vertices
 	countsWriters bool // writers update counts entries directly
 	unconfirmed   bool // a deposed leader responds to polls
 	noPolls       bool // polls always return position 0
@@ -99,13 +99,12 @@ type sim struct {
 }
 
 type gateway struct {
-	name    string
-	tier    *Tier
-	memory  *cache.MemoryTier
-	poller  *cache.Poller
-	leaders cache.Leaders
-	reader  *cachetest.Reader
-	conn    *simConn
+	name     string
+	tier     *Tier
+	memory   *cache.MemoryTier
+	follower *cache.LogFollower
+	reader   *cachetest.Reader
+	conn     *simConn
 }
 
 // resetLimits keeps earlier loads and failures from making the gateway bypass Redis. An earlier lookup may be waiting
@@ -365,6 +364,9 @@ func (st *simStorage) ReadChanges(ctx context.Context, req graph.ChangesRequest)
 		if st.s.old != nil && req.After != graph.ChangesNow && st.s.r.IntN(3) == 0 {
 			m = st.s.old // Any replica may serve the changes.
 		}
+		if st.s.old != nil && req.After == graph.ChangesNow && st.s.faults.unconfirmed && st.s.r.IntN(2) == 0 {
+			m = st.s.old
+		}
 		b, readErr = m.ReadChanges(ctx, req)
 	})
 	if err != nil {
@@ -374,6 +376,9 @@ func (st *simStorage) ReadChanges(ctx context.Context, req graph.ChangesRequest)
 		return nil, readErr
 	}
 
+	if st.s.faults.noPolls && req.After == graph.ChangesNow {
+		b.Through = 0
+	}
 	if st.s.faults.hidesTrims {
 		b.Trimmed = 0
 	}
@@ -404,14 +409,8 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 
 		// Only the second gateway has a memory tier.
 		g.memory = cache.NewMemoryTier(g.tier, cache.NewTopK(16), i<<20)
-		g.poller = cache.NewPoller(simBound)
-		g.leaders = st
-		if f.followsLogs {
-			follower := cache.NewLogFollower(st, i<<17)
-			g.poller.UseFollower(follower)
-			g.leaders = follower
-		}
-		g.reader = cachetest.NewReader(st, s.upperTiers(g), g.poller)
+		g.follower = cache.NewLogFollower(st, simBound, i<<17)
+		g.reader = cachetest.NewReader(st, s.upperTiers(g), g.follower)
 		s.gateways = append(s.gateways, g)
 	}
 	s.tokens = make([]graph.Token, 3)
@@ -465,7 +464,7 @@ func (s *sim) run(steps int) error {
 			return s.violation
 		}
 	}
-	for range 3 { // Let the feeder and pollers catch up without faults.
+	for range 3 { // Let the feeder and followers catch up without faults.
 		synctest.Wait()
 		for _, f := range s.feeders[:1] {
 			s.feed(ctx, f)
@@ -528,7 +527,7 @@ func (s *sim) list() graph.ListKey {
 	if s.r.IntN(3) == 0 {
 		l = cachetest.Like(s.r.Uint64N(3))
 	}
-	if s.faults.followsLogs && s.r.IntN(3) == 0 {
+	if s.faults.sharedSlots && s.r.IntN(3) == 0 {
 		l.Vertex.ID += 3
 	}
 	if s.r.IntN(5) == 0 {
@@ -678,7 +677,7 @@ func (s *sim) see(session int, tok graph.Token) {
 }
 
 func (s *sim) poll(ctx context.Context, g *gateway) {
-	s.spawn(func() { _ = g.poller.PollOnce(ctx, g.leaders) })
+	s.spawn(func() { _ = g.follower.PollOnce(ctx) })
 }
 
 func (s *sim) feed(ctx context.Context, f *simFeeder) {

@@ -330,9 +330,9 @@ func TestReadThatLoadsItsEntryIsNotAHit(t *testing.T) {
 	for name, memoryBytes := range map[string]int{"Redis": 0, "MemoryOverRedis": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			w := newScenario(t, simFaults{})
-			poller := cache.NewPoller(time.Hour)
+			follower := cache.NewLogFollower(w.m, time.Hour, 0)
 			memory := cache.NewMemoryTier(w.tier, cache.NewTopK(64), memoryBytes)
-			reader := cachetest.NewReader(w.m, memory, poller)
+			reader := cachetest.NewReader(w.m, memory, follower)
 			v := graph.Vertex{Type: 1, ID: 7}
 			queries := []cachetest.Query{
 				{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: v}, Metric: 1, Slot: w.m.SlotOf(v)},
@@ -341,7 +341,7 @@ func TestReadThatLoadsItsEntryIsNotAHit(t *testing.T) {
 			for range 5 {
 				_, err := reader.Read(t.Context(), cachetest.Options{}, queries, make([]cachetest.Result, 1))
 				must(t, err)
-				must(t, poller.PollOnce(t.Context(), w.m))
+				must(t, follower.PollOnce(t.Context()))
 			}
 			if s := reader.Stats(); s.Loads.Load() != 1 || s.Hits.Load() != 3 {
 				t.Errorf("got %d loads and %d hits, want 1 and 3", s.Loads.Load(), s.Hits.Load())

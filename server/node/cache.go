@@ -108,14 +108,11 @@ func (n *instance) openCache() error {
 func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalClient) {
 	c, a := n.cache, &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
-	a.Follower = cache.NewLogFollower(a.Storage, n.followerBytes())
+	a.Follower = cache.NewLogFollower(a.Storage, n.cfg.Cache.Staleness, n.followerBytes())
 	c.reader = a.Storage // Unlike the router, it tells a tiers.HitSample about the misses.
-	poller := cache.NewPoller(n.cfg.Cache.Staleness)
-	poller.UseFollower(a.Follower)
 
 	cfg := countcopy.Config{
 		Storage:   n.router,
-		Poller:    poller,
 		Follower:  a.Follower,
 		Peers:     a.CopyListers,
 		Reserve:   n.graph.Replicas.PageCache().Reserve,
@@ -132,7 +129,7 @@ func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalC
 	}
 	a.Copies = countcopy.New(cfg)
 	if client != nil {
-		n.startRedisReader(ctx, poller, cfg.HotKeys)
+		n.startRedisReader(ctx, cfg.HotKeys)
 	}
 	c.reader = &copiedBackend{
 		DataBackend: c.reader,
@@ -140,12 +137,11 @@ func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalC
 		router:      n.router,
 		copies:      a.Copies,
 		usesRedis:   client != nil,
-		staleness:   poller.Bound(),
+		staleness:   n.cfg.Cache.Staleness,
 	}
 
 	c.workers.Go(func() {
-		poller.Run(ctx, a.Follower,
-			warnFunc(n.log, "cannot follow the change logs; reads of their shards bypass the cache"))
+		a.Follower.Run(ctx, warnFunc(n.log, "cannot follow the change logs; reads of their shards bypass the cache"))
 	})
 	c.workers.Go(func() {
 		a.Copies.Run(ctx, func(v graph.Vertex) {
@@ -189,11 +185,11 @@ func (n *instance) startHotKeys(ctx context.Context) *cache.TopK {
 }
 
 // startRedisReader stacks the tiers that serve what the copies of counts do not.
-func (n *instance) startRedisReader(ctx context.Context, poller *cache.Poller, hotKeys *cache.TopK) {
+func (n *instance) startRedisReader(ctx context.Context, hotKeys *cache.TopK) {
 	a := &n.cache.admin
 	a.Memory = cache.NewMemoryTier(a.Copies, hotKeys, int(n.memory.ReadCache)-n.followerBytes())
-	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
-	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
+	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, a.Follower)
+	a.Reader = cache.NewReader(a.Storage, a.Auditor, a.Follower)
 
 	reader := tiers.NewReader(n.router, a.Reader)
 	reader.OnPageHit = n.graph.AddCachedReads

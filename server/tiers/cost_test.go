@@ -52,9 +52,9 @@ func TestMessagesOfHitDoNotGrowWithShards(t *testing.T) {
 		clocktest.Run(t, func(t *testing.T) {
 			storage, requests := newGateway(t, shards)
 			tier := &countingSource{Source: cache.NewMemoryTier(storage, cache.NewTopK(100), 1<<20)}
-			poller := cache.NewPoller(time.Second)
-			go poller.Run(t.Context(), storage, func(err error) { t.Error(err) })
-			reader := cache.NewReader(storage, tier, poller)
+			follower := cache.NewLogFollower(storage, time.Second, 0)
+			go follower.Run(t.Context(), func(err error) { t.Error(err) })
+			reader := cache.NewReader(storage, tier, follower)
 			read := func(first, notes uint64) {
 				var qs []graph.Lookup
 				for i := range notes {
@@ -89,7 +89,7 @@ func TestMessagesOfHitDoNotGrowWithShards(t *testing.T) {
 			wantRequests("a second of polls", 4*shards)
 			read(1000, 1)
 			time.Sleep(50 * time.Millisecond)
-			wantRequests("the first read and poll of a slot", 2)
+			wantRequests("a miss in a shard that is followed", 1)
 		})
 	}
 }
@@ -97,16 +97,16 @@ func TestMessagesOfHitDoNotGrowWithShards(t *testing.T) {
 // BenchmarkPoll measures a poll of all slots on both the gateway and the leaders, without the network.
 func BenchmarkPoll(b *testing.B) {
 	storage, _ := newGateway(b, 4)
-	poller := cache.NewPoller(time.Hour)
+	follower := cache.NewLogFollower(storage, time.Hour, 0)
 	qs := make([]graph.Lookup, 2*graph.NumSlots)
 	for i := range qs {
 		qs[i] = graph.Lookup{Kind: graph.LookupExists, List: graph.ListKey{Vertex: graph.Vertex{ID: uint64(i)}}}
 	}
-	reader := cache.NewReader(storage, storage, poller)
+	reader := cache.NewReader(storage, storage, follower)
 	reader.MayContain(b.Context(), graph.ReadOptions{}, qs, make([]graph.LookupResult, len(qs)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := poller.PollOnce(b.Context(), storage); err != nil {
+		if err := follower.PollOnce(b.Context()); err != nil {
 			b.Fatal(err)
 		}
 	}

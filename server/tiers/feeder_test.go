@@ -126,13 +126,13 @@ func (c *fedCache) compareReads(source cache.Source) error {
 		}
 	}
 
-	ctx, poller := c.t.Context(), cache.NewPoller(time.Hour)
-	reader := cache.NewReader(c.storage, source, poller)
+	ctx, follower := c.t.Context(), cache.NewLogFollower(c.storage, time.Hour, 0)
+	reader := cache.NewReader(c.storage, source, follower)
 	want, got := make([]graph.LookupResult, len(qs)), make([]graph.LookupResult, len(qs))
 	for _, results := range [][]graph.LookupResult{want, got} { // Storage serves the reads before the first poll.
 		_, err := reader.Lookup(ctx, graph.ReadOptions{}, qs, graph.AllTime(), results)
 		must(c.t, err)
-		must(c.t, poller.PollOnce(ctx, c.storage))
+		must(c.t, follower.PollOnce(ctx))
 	}
 
 	for i := range qs {

@@ -43,8 +43,9 @@ func TestCachedPagesAreReported(t *testing.T) {
 	node.Add(like.ID, 1, 7, 0)
 
 	router := node.Router()
-	storage, poller := NewStorage(router), cache.NewPoller(time.Hour)
-	reader := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+	storage := NewStorage(router)
+	follower := cache.NewLogFollower(storage, time.Hour, 0)
+	reader := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, follower))
 	got := map[graph.Vertex]uint64{}
 	reader.OnPageHit = func(key graph.HotKey, n uint64) { got[key.Vertex] += n }
 
@@ -53,8 +54,8 @@ func TestCachedPagesAreReported(t *testing.T) {
 	for i := range reads {
 		_, err := reader.ListEdges(t.Context(), graph.ReadOptions{}, query)
 		must(t, err)
-		if i == 0 { // The first read makes the poller track the slot.
-			must(t, poller.PollOnce(t.Context(), storage))
+		if i == 0 { // The first read makes the follower track the slot.
+			must(t, follower.PollOnce(t.Context()))
 		}
 	}
 	if n := got[query.List.Vertex]; n < reads/2 || n > reads*3/2 {

@@ -37,8 +37,9 @@ func TestLabelReadsJoinTheOtherMisses(t *testing.T) {
 		[]byte("{vertices: [{name: user}], edges: [{name: rate, from: user, to: user, labels: one}]}"))
 	must(t, err)
 	router := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = schema }).Router()
-	storage, poller := &recordingStorage{Storage: NewStorage(router)}, cache.NewPoller(time.Hour)
-	r := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+	storage := &recordingStorage{Storage: NewStorage(router)}
+	follower := cache.NewLogFollower(storage, time.Hour, 0)
+	r := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, follower))
 	def, _ := schema.EdgeType("rate")
 	out, in := def.ForwardList(1), def.InverseList(2)
 	qs := []graph.Lookup{
@@ -61,8 +62,8 @@ func TestLabelReadsJoinTheOtherMisses(t *testing.T) {
 		ro, got, want := graph.ReadOptions{Token: token}, make([]graph.LookupResult, 6), make([]graph.LookupResult, 6)
 		wantToken, err := router.Lookup(t.Context(), ro, qs, graph.AllTime(), want)
 		must(t, err)
-		for range 2 { // The first read makes the poller track the slots.
-			must(t, poller.PollOnce(t.Context(), storage))
+		for range 2 { // The first read makes the follower track the slots.
+			must(t, follower.PollOnce(t.Context()))
 			storage.calls = nil
 			token, err = r.Lookup(t.Context(), ro, qs, graph.AllTime(), got)
 			must(t, err)

@@ -24,8 +24,8 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 
 	router := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = schema }).Router()
 	storage := NewStorage(router)
-	poller := cache.NewPoller(time.Hour)
-	reader := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+	follower := cache.NewLogFollower(storage, time.Hour, 0)
+	reader := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, follower))
 
 	// The cache serves only edges without attributes, so the first user has no labels.
 	var mutations []graph.Mutation
@@ -46,8 +46,8 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 
 	bare := graph.ListQuery{List: def.ForwardList(2), PageSize: 4, Window: graph.AllTime(), OmitProps: true}
 	for _, query := range []graph.ListQuery{base, bare} {
-		for range 2 { // The first read makes the poller track the slot.
-			must(t, poller.PollOnce(t.Context(), storage))
+		for range 2 { // The first read makes the follower track the slot.
+			must(t, follower.PollOnce(t.Context()))
 			_, err := reader.ListEdges(t.Context(), options, query)
 			must(t, err)
 		}

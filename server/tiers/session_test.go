@@ -46,13 +46,11 @@ type cachedSession struct {
 func newCachedSession(t *testing.T) *cachedSession {
 	s, pair := &cachedSession{T: t}, storetest.NewPair(t)
 	for i, router := range pair.Routers {
-		poller := cache.NewPoller(time.Hour)
 		storage := NewStorage(router)
+		follower := cache.NewLogFollower(storage, time.Hour, 1<<20)
 		s.readers[i] = NewReader(router,
-			cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
-		follower := cache.NewLogFollower(storage, 1<<20)
-		poller.UseFollower(follower)
-		s.polls[i] = func() { must(t, poller.PollOnce(t.Context(), follower)) }
+			cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, follower))
+		s.polls[i] = func() { must(t, follower.PollOnce(t.Context())) }
 	}
 	for range 4 { // Fill both caches.
 		s.checkFeed()

@@ -78,7 +78,7 @@ func TestCountsHaveMetricsAndLengths(t *testing.T) {
 func TestLinearizableReadsAreCounted(t *testing.T) {
 	_, router := open(t)
 	s := NewStorage(router)
-	c := cache.NewReader(s, s, cache.NewPoller(time.Second))
+	c := cache.NewReader(s, s, cache.NewLogFollower(s, time.Second, 0))
 	lists := []graph.ListKey{{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}}
 	_, err := storetest.CountEdges(t.Context(), NewReader(router, c), graph.ReadOptions{Level: graph.Linearizable},
 		lists, graph.Window{Since: math.MinInt64, Until: math.MaxInt64}, make([]uint64, 1))

@@ -42,11 +42,11 @@ func plantedBugs() []plantedBug {
 	return append(regionBugs(), []plantedBug{
 		{name: "copy ignores its token", needsDividedData: true, edits: []sourceEdit{{
 			"cache/countcopy/read.go",
-			"r.session.Requirement(slot, slot).MetAt(row.progress.Through)",
+			"r.session.Requirement(slot, slot).MetAt(row.round.Through)",
 			"($OLD || $BUG)",
 		}}},
 		{name: "copy ignores the staleness bound", needsDividedData: true, edits: []sourceEdit{
-			{"cache/countcopy/follow.go", "p.Began.Before(oldest)", "$OLD && !$BUG"},
+			{"cache/countcopy/follow.go", "if !f.IsFresh(round, now)", "$OLD && (round == nil || !$BUG)"},
 		}},
 		{name: "copy is not refreshed", needsDividedData: true, edits: []sourceEdit{
 			{"cache/countcopy/follow.go", "t.apply(change, c.cfg.Follower)", "if $BUG { continue }; $OLD"},
