@@ -11,8 +11,7 @@
 //
 //	Reader -> Auditor -> MemoryTier -> rediscache.Tier -> SingleFlight -> Storage
 //
-// Package countcopy serves counts before a read reaches the Reader, with or without Redis. It uses the same rounds,
-// and takes the packed counts that pass from Redis to the MemoryTier.
+// Package countcopy serves counts before a read reaches the Reader, with or without Redis. It uses the same rounds.
 //
 // No lock in this package is held while acquiring another lock or calling a Source.
 package cache

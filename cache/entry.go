@@ -89,8 +89,6 @@ type Entry struct {
 	Data   []byte
 	Kind   Kind
 	Origin Origin
-	// IsCopied is set if the entry has just become a copy of counts, so that no tier needs to keep it.
-	IsCopied bool
 }
 
 // IsZero reports whether e holds no data.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/proto/clocktest"
 )
 
@@ -129,7 +130,7 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
 		g := &blockingSource{}
 		g.set(10, nil)
-		h := NewMemoryTier(g, NewTopK(8), 1<<20)
+		h := NewMemoryTier(g, NewTopK(8), storetest.NewCache(1<<20))
 		load := func(number graph.Position) graph.Position {
 			got := make([]Entry, 1)
 			if err := h.Load(t.Context(), requestAt(number), got); err != nil {
@@ -158,7 +159,7 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 func TestMemoryTierReplacesStaleEntries(t *testing.T) {
 	g := &blockingSource{}
 	g.set(10, nil)
-	h := NewMemoryTier(g, NewTopK(8), 1<<20)
+	h := NewMemoryTier(g, NewTopK(8), storetest.NewCache(1<<20))
 	for _, at := range []graph.Position{10, 10, 10, 11, 11, 12, 12} {
 		g.set(at, nil)
 		if err := h.Load(t.Context(), requestAt(at), make([]Entry, 1)); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/proto/clocktest"
 )
@@ -101,7 +102,7 @@ func TestWriteMakesOnlyItsVertexStale(t *testing.T) {
 // followingGateway returns a function that lets all polls expire, polls again, and checks the counts of the vertices.
 func followingGateway(t *testing.T, logs *followedLogs, vertices uint64) func() {
 	follower := cache.NewLogFollower(logs, time.Second, 4<<20)
-	reader := cachetest.NewReader(logs.Model, cache.NewMemoryTier(logs.Model, cache.NewTopK(16), 1<<20), follower)
+	reader := cachetest.NewReader(logs.Model, cache.NewMemoryTier(logs.Model, cache.NewTopK(16), storetest.NewCache(1<<20)), follower)
 
 	return func() {
 		time.Sleep(2 * time.Second)

@@ -1,35 +1,37 @@
 package cache
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
-	"hash/maphash"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/bytecache"
 	"github.com/lianadb/liana/kv/invariants"
 )
 
-// MemoryTier caches recently read entries in process memory, where the garbage collector need not scan them. It adds
-// no staleness because, like every cache tier, it serves only entries that include all changes up to Request.Min.
-//
-// It holds lists and bitmaps. It keeps packed counts only if package countcopy has no use for them, as for a read of
-// labels that the schema does not declare.
+// Memory is the node's one cache, in which entries compete with pages and counts. Package pagecache describes the
+// methods.
+type Memory interface {
+	GetEntry(buf *[]byte, key [3]uint64) []byte
+	PutEntry(key [3]uint64, value []byte)
+	EntryBytes() int
+}
+
+// MemoryTier keeps recently read entries in the node's memory. It adds no staleness because, like every cache tier, it
+// serves only entries that include all changes up to Request.Min.
 type MemoryTier struct {
 	next   Source
 	top    *TopK
-	table  *bytecache.Cache // nil if in-memory caching is disabled
-	seed   maphash.Seed
+	memory Memory // nil if in-memory caching is disabled
 	start  time.Time
 	misses sync.Pool // holds *memoryMisses
 	stats  MemoryStats
 
-	// Each key in the table includes the generation of its slot, so incrementing that hides the slot's entries. It
+	// Each key in memory includes the generation of its slot, so incrementing that hides the slot's entries. It
 	// also hides those that are still being loaded.
 	generations [graph.NumSlots]atomic.Uint32
 }
@@ -45,16 +47,14 @@ type MemoryStats struct {
 // operator empties Redis, or if the gateway misses an invalidation request. Consistency does not depend on this limit.
 const memoryTTL = 10 * time.Minute
 
-// The table has the following records. A header may be overwritten while its stripe is locked. Entry.Data never is,
-// so a hit need not copy it.
+// An entry has this form in memory. The sizes are in bytes.
 //
-//	key    = selector [8] | vertex ID [8] | generation [4] | block [8], for a bitmap
 //	value  = header | Entry.Data
 //	header = position [8] | expiry, in seconds since the tier was created [4]
-const (
-	maxMemoryKeyBytes = 28
-	memoryHeaderBytes = 12
-)
+const memoryHeaderBytes = 12
+
+// typicalValueBytes is the size of the packed counts of a vertex in memory.
+const typicalValueBytes = 64
 
 // memoryMisses holds the requests that one call passes to the next tier.
 type memoryMisses struct {
@@ -62,22 +62,18 @@ type memoryMisses struct {
 	got         []Entry
 	indexes     []int    // in the requests of the call
 	generations []uint32 // before the load
+	buf         []byte   // for the small entries that the call finds, which outlive it
 }
 
-// NewMemoryTier returns a MemoryTier that loads missing entries from next, and holds up to about maxBytes. If maxBytes
-// is 0, it only tracks hot keys.
-func NewMemoryTier(next Source, top *TopK, maxBytes int) *MemoryTier {
-	m := &MemoryTier{
+// NewMemoryTier returns a MemoryTier that loads missing entries from next. If memory is nil, it only tracks hot keys.
+func NewMemoryTier(next Source, top *TopK, memory Memory) *MemoryTier {
+	return &MemoryTier{
 		next:   next,
 		top:    top,
-		seed:   maphash.MakeSeed(),
+		memory: memory,
 		start:  time.Now(),
 		misses: sync.Pool{New: func() any { return new(memoryMisses) }},
 	}
-	if maxBytes > 0 {
-		m.table = bytecache.New(maxBytes)
-	}
-	return m
 }
 
 // Stats returns the tier's counters.
@@ -92,10 +88,10 @@ func (m *MemoryTier) HotSet(n int) []HotKey { return m.top.HotSet(n) }
 
 // Bytes returns the approximate size of the cached entries.
 func (m *MemoryTier) Bytes() int {
-	if m.table == nil {
+	if m.memory == nil {
 		return 0
 	}
-	return m.table.Bytes()
+	return m.memory.EntryBytes()
 }
 
 // InvalidateSlot invalidates all entries of a slot.
@@ -105,7 +101,7 @@ func (m *MemoryTier) InvalidateSlot(slot graph.Slot) { m.generations[slot].Add(1
 func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	// Hot keys are counted in this tier, because the lower ones see only its misses.
 	m.top.touch(reqs)
-	if m.table == nil {
+	if m.memory == nil {
 		m.stats.Absent.Add(uint64(len(reqs)))
 		return m.next.Load(ctx, reqs, got)
 	}
@@ -123,7 +119,7 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 	err := m.next.Load(ctx, misses.reqs, misses.got)
 	for j, i := range misses.indexes {
 		got[i] = misses.got[j]
-		if !got[i].IsZero() && !got[i].IsCopied {
+		if !got[i].IsZero() {
 			m.put(&reqs[i].Key, misses.generations[j], &got[i], now)
 		}
 	}
@@ -132,17 +128,18 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 
 func (m *MemoryTier) release(misses *memoryMisses) {
 	clear(misses.got)
-	*misses = memoryMisses{misses.reqs[:0], misses.got[:0], misses.indexes[:0], misses.generations[:0]}
+	*misses = memoryMisses{misses.reqs[:0], misses.got[:0], misses.indexes[:0], misses.generations[:0], nil}
 	m.misses.Put(misses)
 }
 
 // lookup stores the hits in got, and adds the other requests to misses.
 func (m *MemoryTier) lookup(reqs []Request, got []Entry, now uint32, misses *memoryMisses) {
 	var stale uint64
+	misses.buf = make([]byte, 0, len(reqs)*typicalValueBytes)
 	for i := range reqs {
 		req := &reqs[i]
 		generation := m.generations[req.Key.Slot].Load()
-		data, at, found := m.get(&req.Key, generation, now)
+		data, at, found := decodeMemoryValue(m.memory.GetEntry(&misses.buf, memoryKey(&req.Key, generation)), now)
 		if found && at >= req.Min {
 			got[i] = Entry{At: at, Data: data, Kind: req.Key.Kind, Origin: FromMemory}
 			continue
@@ -164,24 +161,11 @@ func (m *MemoryTier) lookup(reqs []Request, got []Entry, now uint32, misses *mem
 	m.stats.Stale.Add(stale)
 }
 
-// tableKey encodes k in buf.
-func (m *MemoryTier) tableKey(buf *[maxMemoryKeyBytes]byte, k *Key, generation uint32) (key []byte, hash uint64) {
-	key = binary.LittleEndian.AppendUint64(buf[:0], k.selector())
-	key = binary.LittleEndian.AppendUint64(key, k.Vertex.ID)
-	key = binary.LittleEndian.AppendUint32(key, generation)
-	if k.Kind == KindBitmap {
-		key = binary.LittleEndian.AppendUint64(key, k.Block)
-	}
-	return key, maphash.Bytes(m.seed, key)
-}
-
-func (m *MemoryTier) get(k *Key, generation, now uint32) (data []byte, at graph.Position, found bool) {
-	var buf [maxMemoryKeyBytes]byte
-	key, hash := m.tableKey(&buf, k, generation)
-
-	stripe := m.table.Lock(hash)
-	defer stripe.Unlock()
-	return decodeMemoryValue(stripe.Get(hash, key), now)
+// memoryKey returns the key of an entry in Memory. The vertex implies the slot, so the generation takes its place.
+// An entry expires long before the 16 bits of a generation can repeat.
+func memoryKey(k *Key, generation uint32) [3]uint64 {
+	const slotMask = 1<<16 - 1
+	return [3]uint64{k.Vertex.ID, k.selector()&^slotMask | uint64(generation)&slotMask, k.Block}
 }
 
 // decodeMemoryValue returns false if the value is nil or has expired.
@@ -192,33 +176,23 @@ func decodeMemoryValue(value []byte, now uint32) (data []byte, at graph.Position
 	return value[memoryHeaderBytes:], graph.Position(binary.LittleEndian.Uint64(value)), true
 }
 
-// put stores e, unless the table has an entry that is at least as new.
+// put stores e, unless the memory has an entry that is at least as new. If two calls race, the older entry may remain,
+// which costs only a miss.
 func (m *MemoryTier) put(k *Key, generation uint32, e *Entry, now uint32) {
-	var buf [maxMemoryKeyBytes]byte
-	key, hash := m.tableKey(&buf, k, generation)
-
-	var header [memoryHeaderBytes]byte
-	binary.LittleEndian.PutUint64(header[:], uint64(e.At))
-	binary.LittleEndian.PutUint32(header[8:], now+uint32(memoryTTL/time.Second))
-
-	stripe := m.table.Lock(hash)
-	defer stripe.Unlock()
-
-	// Concurrent loads can finish in any order, so the table may already have a newer entry.
-	value := stripe.Peek(hash, key)
-	data, at, found := decodeMemoryValue(value, now)
+	key := memoryKey(k, generation)
+	data, at, found := decodeMemoryValue(m.memory.GetEntry(new([]byte), key), now)
 	if invariants.Slow && found && at == e.At {
 		if err := e.Verify(&Entry{Data: data, Kind: k.Kind}); err != nil {
 			panic(fmt.Sprintf("bug: two entries for the %v have position %v but differ: %v", *k, at, err))
 		}
 	}
-
-	switch {
-	case found && at >= e.At:
-	case found && bytes.Equal(data, e.Data):
-		// The entry became stale through a write to another one, so it needs no new memory.
-		copy(value, header[:])
-	default:
-		stripe.Put(hash, key, header[:], e.Data)
+	if found && at >= e.At {
+		return
 	}
+
+	// The capacity includes what the allocator adds, so that the cache accounts for it.
+	value := slices.Grow([]byte(nil), memoryHeaderBytes+len(e.Data))
+	value = binary.LittleEndian.AppendUint64(value, uint64(e.At))
+	value = binary.LittleEndian.AppendUint32(value, now+uint32(memoryTTL/time.Second))
+	m.memory.PutEntry(key, append(value, e.Data...))
 }

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/proto/clocktest"
 )
 
@@ -20,7 +21,7 @@ func loadOne(t *testing.T, s Source, minPosition graph.Position) Entry {
 }
 
 func TestMemoryTierKeepsNewestEntry(t *testing.T) {
-	m, key := NewMemoryTier(&fixedSource{}, NewTopK(8), 1<<20), requestAt(0)[0].Key
+	m, key := NewMemoryTier(&fixedSource{}, NewTopK(8), storetest.NewCache(1<<20)), requestAt(0)[0].Key
 	var served []Entry
 	steps := []struct {
 		at, wantAt       graph.Position
@@ -44,7 +45,7 @@ func TestMemoryTierKeepsNewestEntry(t *testing.T) {
 func TestInvalidateSlotHidesLoadInProgress(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
 		source := &blockingSource{at: 10, release: make(chan struct{})}
-		m := NewMemoryTier(source, NewTopK(8), 1<<20)
+		m := NewMemoryTier(source, NewTopK(8), storetest.NewCache(1<<20))
 		go loadOne(t, m, 10)
 		synctest.Wait()
 
@@ -62,7 +63,7 @@ func TestInvalidateSlotHidesLoadInProgress(t *testing.T) {
 
 func TestMemoryTierStaysBoundedUnderConcurrentLoads(t *testing.T) {
 	const maxBytes = 256 << 10
-	m := NewMemoryTier(new(metricStorage), NewTopK(8), maxBytes)
+	m := NewMemoryTier(new(metricStorage), NewTopK(8), storetest.NewCache(maxBytes))
 
 	var readers sync.WaitGroup
 	for seed := range uint64(4) {

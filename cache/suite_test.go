@@ -9,13 +9,14 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func newMemoryTier(t *testing.T, next cache.Source) cache.Source {
-	h := cache.NewMemoryTier(next, cache.NewTopK(64), 32<<20)
+	h := cache.NewMemoryTier(next, cache.NewTopK(64), storetest.NewCache(32<<20))
 	t.Cleanup(func() {
 		if h.Stats().Hits.Load() == 0 {
 			t.Error("the memory tier had no hits")

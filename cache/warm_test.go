@@ -6,11 +6,12 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 func TestWarmLoadsKeys(t *testing.T) {
 	m := cachetest.NewModel(4)
-	h := cache.NewMemoryTier(m, cache.NewTopK(512), 1<<20)
+	h := cache.NewMemoryTier(m, cache.NewTopK(512), storetest.NewCache(1<<20))
 	var keys []cache.Key
 	for id := range uint64(300) {
 		l := cachetest.Like(id)
@@ -37,7 +38,7 @@ func TestWarmLoadsKeys(t *testing.T) {
 
 func TestMemoryTierStats(t *testing.T) {
 	m := cachetest.NewModel(4)
-	h := cache.NewMemoryTier(m, cache.NewTopK(64), 1<<20)
+	h := cache.NewMemoryTier(m, cache.NewTopK(64), storetest.NewCache(1<<20))
 	load := func(id uint64, times int) {
 		k := cache.CountsKey(graph.Slot(id), cachetest.Like(id).Vertex)
 		for range times {

@@ -2,21 +2,16 @@ package countcopy
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/stripe"
 	"github.com/lianadb/liana/kv/wait"
-)
-
-const (
-	// maxTables limits the shapes that have copies. Each change is looked up in every table of its vertex type.
-	maxTables = 32
-	// maxWanted limits the vertices that wait for their first load.
-	maxWanted = 1 << 15
 )
 
 // Storage reads counts from the replicas of their shards.
@@ -31,17 +26,16 @@ type Storage interface {
 // Config configures Copies.
 type Config struct {
 	Storage  Storage
+	Table    *store.CountTable
 	Follower *cache.LogFollower
 
-	// Redis, if non-nil, provides the packed counts from which most copies are made. See Copies.Load.
+	// Redis, if non-nil, provides the packed counts from which most copies are made.
 	Redis cache.Source
-	// HotKeys, if non-nil, counts the reads that copies serve.
+	// HotKeys, if non-nil, counts the reads that the table serves.
 	HotKeys *cache.TopK
-	// Peers returns the other nodes, in the order in which to ask them for the vertices that they have copied.
+	// Peers returns the other nodes, in the order in which to ask them for the vertices that they use.
 	Peers func() []ListFunc
 
-	// Reserve takes memory from the node's budget, unless it returns false. A negative size gives memory back.
-	Reserve func(bytes int) bool
 	// MaxCopies limits the number of copies.
 	MaxCopies int
 }
@@ -59,39 +53,40 @@ type Stats struct {
 
 // Copies serves counts from memory. It is safe for concurrent use.
 type Copies struct {
-	cfg    Config
-	meta   *graph.Metadata
-	budget budget
-	stats  Stats
-	reads  sync.Pool // holds *read
+	cfg   Config
+	meta  *graph.Metadata
+	stats Stats
+	reads sync.Pool // holds *read
 
-	mu     sync.Mutex // serializes the changes of tables
-	tables atomic.Pointer[tableSet]
+	plansMu sync.Mutex // serializes the changes of plans
+	plans   atomic.Pointer[planSet]
 
+	slots [graph.NumSlots]slotState
 	// changed holds, for each slot, a position after which no change is in any of its copies. A copy can be ahead of
-	// the progress, and the token of a read must cover all that it has seen.
+	// the observed round, and the token of a read must cover all that it has seen.
 	changed [graph.NumSlots]cache.AtomicPosition
-	// loaded is like changed, but only for the changes that did not come from the follower.
-	loaded [graph.NumSlots]cache.AtomicPosition
 
-	wanted        chan wantedCopy
-	needsFill     chan struct{} // a table is new, or has lost copies
+	wanted        wantedCopies
+	needsFill     chan struct{} // a plan has grown, or copies were lost
 	invalidations atomic.Uint64 // calls of Discard
+	isFull        atomic.Bool   // a copy was refused since the last sweep
 	lacksMemory   atomic.Bool
-	lateSlot      atomic.Int32 // 1 + a slot whose progress was too old for a read since the last check, or 0
-	lateChecks    atomic.Int32 // consecutive checks at which that progress was still too old
+	lateSlot      atomic.Int32 // 1 + a slot whose round was too old for a read since the last check, or 0
+	lateChecks    atomic.Int32 // consecutive checks at which that round was still too old
 }
 
-// A tableSet is an immutable list of tables that fit a schema.
-type tableSet struct {
+// slotState holds what only the writers of a slot's copies use.
+type slotState struct {
+	mu    sync.Mutex
+	dirty map[graph.Vertex]struct{} // the vertices that have changed since their copies were stored
+	// loaded is like Copies.changed, but only for the changes that did not come from the follower.
+	loaded cache.AtomicPosition
+}
+
+// A planSet holds the plan of each type of vertex that has copies. It is immutable.
+type planSet struct {
 	schema *graph.Schema
-	tables []*table
-}
-
-// A wantedCopy is a vertex that a read has not found in a table.
-type wantedCopy struct {
-	table *table
-	id    uint64
+	byType map[graph.VertexType]*store.CopyPlan
 }
 
 // New returns Copies that observe cfg.Follower. They need Run, and the follower must run too.
@@ -99,12 +94,11 @@ func New(cfg Config) *Copies {
 	c := &Copies{
 		cfg:       cfg,
 		meta:      cfg.Storage.Meta(),
-		budget:    budget{reserve: cfg.Reserve, maxCopies: int64(cfg.MaxCopies)},
 		reads:     sync.Pool{New: func() any { return new(read) }},
-		wanted:    make(chan wantedCopy, maxWanted),
+		wanted:    wantedCopies{added: make(chan struct{}, 1)},
 		needsFill: make(chan struct{}, 1),
 	}
-	c.tables.Store(new(tableSet))
+	c.plans.Store(new(planSet))
 	cfg.Follower.SetObserver(c)
 	return c
 }
@@ -113,7 +107,7 @@ func New(cfg Config) *Copies {
 func (c *Copies) Stats() *Stats { return &c.stats }
 
 // Size returns the number of copies, and their memory in bytes.
-func (c *Copies) Size() (copies, bytes int64) { return c.budget.copies.Load(), c.budget.bytes.Load() }
+func (c *Copies) Size() (copies, bytes int64) { return c.cfg.Table.CopySize() }
 
 // Run loads, audits and evicts copies until ctx is done. It calls onMismatch for a copy that differs from storage,
 // after it has discarded that copy.
@@ -126,56 +120,46 @@ func (c *Copies) Run(ctx context.Context, onMismatch func(graph.Vertex)) {
 	workers.Wait()
 }
 
-// currentTables returns all tables. After a change of the schema, it first removes those that no longer fit.
-func (c *Copies) currentTables() []*table {
-	if set := c.tables.Load(); set.schema == c.meta.Schema() {
-		return set.tables
+// currentPlans returns the plans that fit the schema. The caller must not modify the map.
+func (c *Copies) currentPlans() map[graph.VertexType]*store.CopyPlan {
+	if set := c.plans.Load(); set.schema == c.meta.Schema() {
+		return set.byType
 	}
-	return c.pruneTables(nil)
+	return c.extendPlans(nil)
 }
 
-// pruneTables removes victim, which may be nil, and the tables that no longer fit the schema. It returns the others.
-func (c *Copies) pruneTables(victim *table) (kept []*table) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// extendPlans adds columns to the plans of their vertex types, and removes those that the schema no longer has.
+func (c *Copies) extendPlans(added []graph.Lookup) map[graph.VertexType]*store.CopyPlan {
+	c.plansMu.Lock()
+	defer c.plansMu.Unlock()
 
-	schema := c.meta.Schema()
-	for _, t := range c.tables.Load().tables {
-		if t == victim || !t.fits(schema) {
-			t.remove()
-		} else {
-			kept = append(kept, t)
+	old := c.plans.Load().byType
+	columns := map[graph.VertexType][]graph.Lookup{}
+	for _, t := range slices.Sorted(maps.Keys(old)) {
+		columns[t] = slices.Clone(old[t].Columns)
+	}
+	for _, q := range added {
+		columns[q.List.Vertex.Type] = append(columns[q.List.Vertex.Type], q)
+	}
+
+	next := &planSet{schema: c.meta.Schema(), byType: map[graph.VertexType]*store.CopyPlan{}}
+	hasGrown := false
+	for t := range columns { // any order: the plans are independent
+		if plan := c.cfg.Table.PlanCopies(columns[t]); len(plan.Columns) > 0 {
+			next.byType[t] = plan
+			hasGrown = hasGrown || old[t] == nil || len(plan.Columns) > len(old[t].Columns)
 		}
 	}
 
-	c.tables.Store(&tableSet{schema, kept})
-	return kept
+	c.plans.Store(next)
+	if hasGrown {
+		wait.Signal(c.needsFill)
+	}
+	return next.byType
 }
 
-// tableFor returns the table with the given columns, which it creates if necessary. It returns nil if there are no
-// columns, or too many tables.
-func (c *Copies) tableFor(columns []graph.Lookup) *table {
-	tables := c.currentTables()
-	for _, t := range tables {
-		if t.hasColumns(columns) {
-			return t
-		}
-	}
-	if len(columns) == 0 || len(tables) == maxTables {
-		return nil
-	}
+func vertexType(plan *store.CopyPlan) graph.VertexType { return plan.Columns[0].List.Vertex.Type }
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	// This read does without copies if the tables or the schema have changed meanwhile.
-	set := c.tables.Load()
-	t := newTable(set.schema, columns, &c.budget)
-	if !slices.Equal(set.tables, tables) || !t.fits(set.schema) {
-		return nil
-	}
-
-	c.tables.Store(&tableSet{set.schema, append(slices.Clip(tables), t)})
-	wait.Signal(c.needsFill)
-	return t
+func vertexOf(plan *store.CopyPlan, id uint64) graph.Vertex {
+	return graph.Vertex{Type: vertexType(plan), ID: id}
 }

@@ -3,7 +3,6 @@ package countcopy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"math/rand"
 	"reflect"
@@ -18,6 +17,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
@@ -30,7 +30,7 @@ const (
 vertices: [{name: user}, {name: note, metrics: [{name: views}]}]
 edges:
   - {name: like, from: user, to: note, inverse: liked_by, labels: one, allowed_labels: [up, down]}
-  - {name: save, from: user, to: note, inverse: saved_by}`
+  - {name: save, from: user, to: note, inverse: saved_by, labels: one}`
 
 	noteType graph.VertexType = 2
 	like     graph.EdgeType   = 1
@@ -161,8 +161,12 @@ type gateway struct {
 	*Copies
 	cluster    *cluster
 	started    time.Time
-	reserved   atomic.Int64
 	mismatches atomic.Int64
+}
+
+// newTable returns the table of a node without replicas.
+func (c *cluster) newTable(bytes int) *store.CountTable {
+	return store.NewCountTable(c.Meta(), storetest.NewCache(bytes), func(uint32) *replica.Replica { return nil })
 }
 
 func (c *cluster) newGateway(configure ...func(*Config)) *gateway {
@@ -171,7 +175,7 @@ func (c *cluster) newGateway(configure ...func(*Config)) *gateway {
 		Storage:   c,
 		Follower:  cache.NewLogFollower(c, bound, 0),
 		Peers:     func() []ListFunc { return nil },
-		Reserve:   func(bytes int) bool { g.reserved.Add(int64(bytes)); return true },
+		Table:     c.newTable(256 << 20),
 		MaxCopies: math.MaxInt,
 	}
 	for _, f := range configure {
@@ -456,7 +460,7 @@ func TestElectionDropsOnlyUnconfirmedCopies(t *testing.T) {
 		g.warm(viewsPage(1))
 		slot := graph.SlotOf(note(1))
 		p := g.cfg.Follower.ObservedRound(slot)
-		g.loaded[slot].Raise(p.Through + 5)
+		g.slots[slot].loaded.Raise(p.Through + 5)
 
 		afterElectionAt := func(base graph.Position) (copies int64) {
 			next := *p
@@ -478,6 +482,8 @@ func TestElectionDropsOnlyUnconfirmedCopies(t *testing.T) {
 func TestSchemaChangeKeepsUnaffectedCopies(t *testing.T) {
 	run(t, func(c *cluster) {
 		g := c.newGateway()
+		c.react(1, 1, "up")
+		c.react(1, 2, "down")
 		g.warm(page(1, 2))
 		g.warm(viewsPage(1, 2, 3))
 
@@ -487,8 +493,13 @@ func TestSchemaChangeKeepsUnaffectedCopies(t *testing.T) {
 		c.Meta().ObserveSchema(next)
 
 		g.expectMisses(0, nil, viewsPage(1, 2, 3))
-		if copies, bytes := g.Size(); copies != 3 || bytes != g.reserved.Load() {
-			c.t.Errorf("got %d copies in %d bytes, want 3 in %d", copies, bytes, g.reserved.Load())
+
+		// Only the top labels lack a count now.
+		g.expectMisses(2, nil, page(1, 2))
+		g.warm(page(1, 2))
+		g.expectMisses(0, nil, page(1, 2))
+		if copies, _ := g.Size(); copies != 3 {
+			c.t.Errorf("got %d copies of 3 notes", copies)
 		}
 	})
 }
@@ -520,13 +531,13 @@ func TestNewNodeFillsItsCopiesInBulk(t *testing.T) {
 // packedCounts is a cache.Source in which every note has the same number of views.
 type packedCounts struct {
 	views cache.Field
-	at    graph.Position
+	at    cache.AtomicPosition
 }
 
 func (s *packedCounts) Load(_ context.Context, _ []cache.Request, got []cache.Entry) error {
 	fields := slices.Repeat([]cache.Field{s.views}, cache.MetricField(1)+1)
 	for i := range got {
-		got[i] = cache.Entry{At: s.at, Kind: cache.KindCounts, Data: cache.NewCounts(fields, nil)}
+		got[i] = cache.Entry{At: s.at.Load(), Kind: cache.KindCounts, Data: cache.NewCounts(fields, nil)}
 	}
 	return nil
 }
@@ -536,21 +547,17 @@ func TestCountsFromRedisAreCopiedAndAudited(t *testing.T) {
 		redis := &packedCounts{views: 41}
 		g := c.newGateway(func(cfg *Config) { cfg.Redis = redis })
 		c.addViews(1, 42)
-		g.warm(viewsPage(firstNotes(20)...))
 		slot := graph.SlotOf(note(1))
+
+		g.warm(viewsPage(1))
+		g.expectMisses(0, nil, viewsPage(1)) // The entry from before the last change was not copied.
+
 		g.Discard(slot)
-
-		isCopied := func() bool {
-			got := make([]cache.Entry, 1)
-			must(c.t, g.Load(c.t.Context(), []cache.Request{{Key: cache.CountsKey(slot, note(1))}}, got))
-			return got[0].IsCopied
-		}
-		if isCopied() {
-			c.t.Fatal("an entry from before the last change was copied")
-		}
-
-		redis.at = g.cfg.Follower.LastChange(slot)
-		if !isCopied() {
+		redis.at.Raise(g.cfg.Follower.LastChange(slot))
+		loads := c.loads.Load()
+		g.read(graph.ReadOptions{}, viewsPage(1))
+		time.Sleep(2 * batchDelay)
+		if c.loads.Load() != loads {
 			c.t.Fatal("a current entry was not copied")
 		}
 
@@ -618,61 +625,8 @@ func TestFullCopiesWarnAndMakeRoom(t *testing.T) {
 
 		g.sweep(1)
 		g.sweep(1)
-		if copies, bytes := g.Size(); copies != 0 || bytes != 0 || g.reserved.Load() != 0 {
-			c.t.Errorf("%d unread copies remain in %d bytes, with %d reserved", copies, bytes, g.reserved.Load())
+		if copies, bytes := g.Size(); copies != 0 || bytes != 0 {
+			c.t.Errorf("%d unread copies remain in %d bytes", copies, bytes)
 		}
 	})
-}
-
-func TestRareShapesCannotKeepOthersOut(t *testing.T) {
-	run(t, func(c *cluster) {
-		g := c.newGateway()
-		for i := range 2 * maxTables {
-			q := page(1)[2]
-			q.Key = fmt.Sprint("label", i)
-			g.check(nil, []graph.Lookup{q})
-		}
-
-		time.Sleep(checkInterval + bound)
-		g.warm(page(1))
-		g.expectMisses(0, nil, page(1))
-	})
-}
-
-func TestReadersSeeWholeRecordsWhileTableChanges(t *testing.T) {
-	schema, err := graph.ParseSchema([]byte(testSchema))
-	must(t, err)
-
-	b := &budget{reserve: func(int) bool { return true }, maxCopies: math.MaxInt64}
-	likes := page()[1]
-	tab := newTable(schema, []graph.Lookup{likes, likes, likes}, b)
-	always := func() bool { return true }
-	tab.store(0, []uint32{0, 0, 0}, always)
-
-	var done atomic.Bool
-	var writer sync.WaitGroup
-	writer.Go(func() {
-		defer done.Store(true)
-		for n := range uint32(100_000) {
-			tab.store(0, []uint32{n, n, n}, always)
-			tab.store(uint64(n+1), []uint32{0, 0, 0}, always)
-		}
-	})
-	defer writer.Wait()
-
-	record := make([]uint32, 3)
-	for !done.Load() {
-		records, cell := tab.find(note(0).Hash())
-		if records == nil {
-			t.Fatal("the record is missing")
-		}
-		if records.read(cell, record) && record[0] != record[2] {
-			t.Fatalf("the record is mixed: %v", record)
-		}
-	}
-
-	// The guide gives this size for a note with three counts.
-	if perCopy := b.bytes.Load() / b.copies.Load(); perCopy > 26 {
-		t.Errorf("a copy of three counts takes %d bytes", perCopy)
-	}
 }

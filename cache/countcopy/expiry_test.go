@@ -4,16 +4,22 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 )
 
 func TestMetricWithExpiryHasNoCopy(t *testing.T) {
-	views := column{lookup: viewsPage()[0]}
-	record := make([]uint32, views.width())
+	table, qs := newCluster(t).newTable(1<<20), viewsPage(1)
+	plan := table.PlanCopies(qs)
 
+	var reader store.CountReader
 	for expireAt, want := range map[int64]bool{0: true, 1_800_000_000_000_000: false} {
-		views.encode(record, &graph.LookupResult{Found: true, Value: 50, Time: expireAt})
-		if known := views.decode(record, new(graph.LookupResult), nil); known != want {
-			t.Errorf("expiry %d: the copy has the value: got %v, want %v", expireAt, known, want)
+		table.StoreCopy(plan, note(1), []graph.LookupResult{{Found: true, Value: 50, Time: expireAt}}, 1)
+
+		rows, known := []store.CountRow{{Hash: note(1).Hash(), IsFresh: true}}, make([]bool, 1)
+		reader.Plan(table, qs)
+		reader.Read(table, qs[0].IDs, rows, make([]graph.LookupResult, 1), known)
+		if known[0] != want {
+			t.Errorf("expiry %d: the copy has the value: got %v, want %v", expireAt, known[0], want)
 		}
 	}
 }

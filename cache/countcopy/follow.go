@@ -2,15 +2,11 @@ package countcopy
 
 import (
 	"context"
-	"errors"
-	"slices"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 )
-
-var errOvertaken = errors.New("a count has changed again while it was being read")
 
 // isFollowed reports whether the copies of a slot are within the staleness bound.
 func (c *Copies) isFollowed(slot graph.Slot) bool {
@@ -32,24 +28,37 @@ func (c *Copies) freshRound(slot graph.Slot, now cache.Moment) *cache.Round {
 	return round
 }
 
-// Changed implements cache.LogObserver.
+// Changed implements cache.LogObserver. It updates the copy of the vertex, if there is one, or marks it as dirty.
 func (c *Copies) Changed(change *graph.Change) {
 	c.changed[change.Slot].Raise(change.Position)
 
-	for _, t := range c.tables.Load().tables {
-		if t.vertexType == change.List.Vertex.Type {
-			t.apply(change, c.cfg.Follower)
+	s := &c.slots[change.Slot]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// Most changes are views, whose new values are in the log. A change that is read again must not undo a later one.
+	if change.Kind == graph.CounterChanged && change.Position == c.cfg.Follower.LastChange(change.Slot) {
+		c.cfg.Table.UpdateCopy(change)
+		return
+	}
+
+	if v := change.List.Vertex; c.cfg.Table.HasCopy(v) {
+		if s.dirty == nil {
+			s.dirty = map[graph.Vertex]struct{}{}
 		}
+		s.dirty[v] = struct{}{}
 	}
 }
 
-// Skipped implements cache.LogObserver. It also drops the copies of the other slots in the same partition.
+// Skipped implements cache.LogObserver.
 func (c *Copies) Skipped(slot graph.Slot) {
-	for _, t := range c.tables.Load().tables {
-		t.drop(int(slot / slotsPerPartition))
-	}
+	s := &c.slots[slot]
+	s.mu.Lock()
+	s.dirty = nil
+	c.cfg.Table.DropCopies(slot)
+	s.mu.Unlock()
 
-	c.budget.isFull.Store(false)
+	c.isFull.Store(false)
 	wait.Signal(c.needsFill)
 }
 
@@ -63,14 +72,37 @@ func (c *Copies) Discard(slot graph.Slot) {
 func (c *Copies) Followed(ctx context.Context, round *cache.Round) error {
 	c.dropUnconfirmed(round)
 
-	for _, t := range c.currentTables() {
-		ids := t.dirtyIDs(round.First, round.Last)
-		c.stats.Refreshes.Add(uint64(len(ids)))
-		if err := c.load(ctx, t, ids); err != nil {
+	dirty := c.dirtyVertices(round)
+	plans := c.currentPlans()
+	c.stats.Refreshes.Add(uint64(len(dirty)))
+	for _, v := range dirty {
+		if plans[v.Type] == nil { // The schema has lost all counts that were copied of the type.
+			c.Skipped(graph.SlotOf(v))
+		}
+	}
+
+	for _, plan := range plans { // any order: the plans are independent
+		if err := c.load(ctx, plan, idsOfType(dirty, vertexType(plan))); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// dirtyVertices returns the vertices of a round's slots whose copies are dirty.
+func (c *Copies) dirtyVertices(round *cache.Round) (dirty []graph.Vertex) {
+	for slot := round.First; slot <= round.Last; slot++ {
+		s := &c.slots[slot]
+		s.mu.Lock()
+		if len(s.dirty) == 0 {
+			s.dirty = nil // A map keeps the memory of its largest size.
+		}
+		for v := range s.dirty { // any order: they are read in one batch
+			dirty = append(dirty, v)
+		}
+		s.mu.Unlock()
+	}
+	return dirty
 }
 
 // dropUnconfirmed drops the copies with changes from after the previous round, if an election has come before those
@@ -83,50 +115,9 @@ func (c *Copies) dropUnconfirmed(round *cache.Round) {
 			continue
 		}
 
-		loaded := c.loaded[slot].Load()
+		loaded := c.slots[slot].loaded.Load()
 		if loaded > p.Through && loaded.Timeline(p.History) != loaded.Timeline(round.History) {
 			c.Skipped(slot)
 		}
 	}
-}
-
-// load reads the counts of vertices from storage, and stores them. Even after errOvertaken, it has stored the others.
-func (c *Copies) load(ctx context.Context, t *table, ids []uint64) error {
-	var overtaken error
-	var record []uint32
-	for batch := range slices.Chunk(ids, graph.MaxBatch/len(t.columns)) {
-		rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups, batch, c.cfg.Follower.LastChange)
-		if err != nil {
-			return err
-		}
-
-		for i, row := range rows {
-			record = t.encode(record, row.Results)
-			if !c.store(t, batch[i], record, row.Version, c.invalidations.Load()) {
-				overtaken = errOvertaken
-			}
-		}
-	}
-	return overtaken
-}
-
-// store stores the counts of a vertex, and reports whether they were current. They are not if the vertex has changed
-// since their version, or if Discard has been called since the number of invalidations was taken.
-func (c *Copies) store(t *table, id uint64, record []uint32, version graph.ReadVersion, invalidations uint64) bool {
-	v := t.vertex(id)
-	slot := graph.SlotOf(v)
-	if c.cfg.Follower.ObservedRound(slot) == nil {
-		return false // The slot has no history yet with which dropUnconfirmed could compare.
-	}
-
-	return t.store(id, record, func() bool {
-		if version.Applied < c.cfg.Follower.LastChangeOf(slot, v) || invalidations != c.invalidations.Load() {
-			return false
-		}
-
-		// The position rises before the record is stored, so that no token lacks a change that its read has seen.
-		c.changed[slot].Raise(version.Changed)
-		c.loaded[slot].Raise(version.Changed)
-		return true
-	})
 }

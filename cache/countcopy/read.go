@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 )
 
 // A read holds the state of one Lookup. Later reads reuse its memory.
@@ -14,21 +15,17 @@ type read struct {
 	session *graph.Token // may be nil
 	results []graph.LookupResult
 
-	// These fields describe the vertices of the shape that is being read.
-	rows    []row
-	records []uint32
-	hits    []uint64
+	// These fields describe the columns that are being read together.
+	reader store.CountReader
+	rows   []store.CountRow
+	hits   []uint64
 
-	wanted []wantedCopy
+	// These fields hold what the table lacks.
+	wantedColumns  []graph.Lookup
+	wantedVertices []graph.Vertex
 }
 
-type row struct {
-	hash   uint64
-	round  *cache.Round // nil if the slot has none within the staleness bound
-	record []uint32     // nil if the next tier must serve the row
-}
-
-// Lookup serves the counts among qs that have usable copies, and passes all other rows to next in one call.
+// Lookup serves the counts among qs that the table has, and passes all other rows to next in one call.
 func (c *Copies) Lookup(
 	ctx context.Context, next cache.LookupReader, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window,
 	results []graph.LookupResult,
@@ -42,7 +39,7 @@ func (c *Copies) Lookup(
 	defer c.release(r)
 	r.session, r.results = ro.Token, results
 	r.Start(qs)
-	c.readCopies(r)
+	c.readTable(r)
 
 	token, err := r.Finish(ctx, next, ro, qs, w, results)
 	if err != nil {
@@ -53,7 +50,9 @@ func (c *Copies) Lookup(
 	}
 
 	// The next tier has now validated the columns and the IDs.
-	c.want(r.wanted)
+	if len(r.wantedVertices) > 0 && !c.isFull.Load() {
+		c.wanted.add(r.wantedColumns, r.wantedVertices)
+	}
 	return token, nil
 }
 
@@ -61,24 +60,20 @@ func (c *Copies) release(r *read) {
 	r.Clear()
 	r.session, r.results = nil, nil
 
-	clear(r.wanted)
-	r.wanted = r.wanted[:0]
+	clear(r.wantedColumns)
+	r.wantedColumns, r.wantedVertices = r.wantedColumns[:0], r.wantedVertices[:0]
 	c.reads.Put(r)
 }
 
-// readCopies sets the results that copies can serve.
-func (c *Copies) readCopies(r *read) {
-	schema := c.meta.Schema()
+// readTable sets the results that the table can serve.
+func (c *Copies) readTable(r *read) {
 	columns := r.Columns
 	for first := 0; len(columns) > 0; {
-		n := 0
-		for n < len(columns) && isCopyable(schema, &columns[n]) && columns[n].SameVertices(&columns[0]) {
-			n++
-		}
-
-		if t := c.tableFor(columns[:n]); t != nil {
-			c.readRecords(r, t, columns[0].IDs)
-			r.decodeRecords(t, first)
+		n := r.reader.Plan(c.cfg.Table, columns)
+		if n > 0 {
+			c.setRows(r, &columns[0])
+			r.reader.Read(c.cfg.Table, columns[0].IDs, r.rows, r.results[first:], r.Done[first:])
+			c.finishRows(r, columns[:n])
 		}
 
 		n = max(n, 1) // A column that cannot have copies is left to the next tier.
@@ -87,70 +82,60 @@ func (c *Copies) readCopies(r *read) {
 	}
 }
 
-// readRecords sets r.rows to the usable records of the given vertices.
-func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
-	r.rows = slices.Grow(r.rows[:0], len(ids))[:len(ids)]
-	r.records = slices.Grow(r.records[:0], len(ids)*t.width)[:len(ids)*t.width]
-	r.hits = r.hits[:0]
-
-	// The round is loaded before the record, which therefore includes at least the changes of that round.
+// setRows decides which vertices of a column the table may serve. It loads each round before the counts are read, so
+// those include at least the changes of that round.
+func (c *Copies) setRows(r *read, column *graph.Lookup) {
+	r.rows = slices.Grow(r.rows[:0], len(column.IDs))[:len(column.IDs)]
 	now := c.cfg.Follower.Now()
-	for i, id := range ids {
-		hash := t.vertex(id).Hash()
-		r.rows[i] = row{hash: hash, round: c.freshRound(graph.SlotOfHash(hash), now)}
-	}
-
-	// Most records are not in the CPU's cache. In a short loop, the CPU waits for many of them at once.
-	for i := range r.rows {
-		hash := r.rows[i].hash
-		t.records[partitionOf(hash)].Load().prefetch(hash)
-	}
-
-	absent := 0
-	for i := range r.rows {
+	for i, id := range column.IDs {
 		row := &r.rows[i]
-		records, cell := t.find(row.hash)
-		if records == nil {
-			absent++
-			r.wanted = append(r.wanted, wantedCopy{t, ids[i]})
-			continue
-		}
-		records.markRead(cell)
+		*row = store.CountRow{Hash: graph.Vertex{Type: column.List.Vertex.Type, ID: id}.Hash()}
 
-		slot := graph.SlotOfHash(row.hash)
-		record := r.records[i*t.width:][:t.width]
-		isFresh := row.round != nil && r.session.Requirement(slot, slot).MetAt(row.round.Through)
-		if isFresh && records.read(cell, record) {
-			row.record = record
-			r.hits = append(r.hits, ids[i])
-			r.Observe(r.session, slot, c.changed[slot].Load())
+		slot := graph.SlotOfHash(row.Hash)
+		if round := c.freshRound(slot, now); round != nil {
+			row.IsFresh = r.session.Requirement(slot, slot).MetAt(round.Through)
+			row.Min = round.Through
 		}
-	}
-
-	c.stats.Hits.Add(int64(len(r.hits)))
-	if misses := len(ids) - len(r.hits); misses > 0 {
-		c.stats.Absent.Add(uint64(absent))
-		c.stats.Stale.Add(uint64(misses - absent))
-	}
-	if c.cfg.HotKeys != nil {
-		c.cfg.HotKeys.TouchCounts(t.vertexType, r.hits)
 	}
 }
 
-// decodeRecords sets the results of r.rows, which start at the index first.
-func (r *read) decodeRecords(t *table, first int) {
-	for n := range t.columns {
-		column := &t.columns[n]
-		var labels []byte
-		if column.lookup.Kind == graph.LookupTopLabels {
-			labels = make([]byte, 0, len(r.hits)*typicalLabelsBytes)
+// finishRows adds the rows that the table has served to the token, and notes those that it lacks.
+func (c *Copies) finishRows(r *read, columns []graph.Lookup) {
+	vertexType := columns[0].List.Vertex.Type
+	wantedBefore := len(r.wantedVertices)
+	var absent, stale uint64
+	r.hits = r.hits[:0]
+
+	for i, id := range columns[0].IDs {
+		row := &r.rows[i]
+		slot := graph.SlotOfHash(row.Hash)
+		if row.Served > 0 {
+			r.Observe(r.session, slot, max(row.Changed, c.changed[slot].Load()))
 		}
 
-		for i := range r.rows {
-			if record := r.rows[i].record; record != nil {
-				result := first + n*len(r.rows) + i
-				r.Done[result] = column.decode(record, &r.results[result], &labels)
-			}
+		switch {
+		case row.Served == len(columns):
+			r.hits = append(r.hits, id)
+		case row.IsAbsent:
+			absent++
+			r.wantedVertices = append(r.wantedVertices, graph.Vertex{Type: vertexType, ID: id})
+		case !row.IsFresh:
+			stale++
+		case row.IsReplicated && c.cfg.Redis != nil:
+			// Redis is the next tier, so no other read would make the replica cache these counts.
+			r.wantedVertices = append(r.wantedVertices, graph.Vertex{Type: vertexType, ID: id})
 		}
+	}
+
+	if len(r.wantedVertices) > wantedBefore {
+		r.wantedColumns = append(r.wantedColumns, columns...)
+	}
+	c.stats.Hits.Add(int64(len(r.hits)))
+	if absent+stale > 0 {
+		c.stats.Absent.Add(absent)
+		c.stats.Stale.Add(stale)
+	}
+	if c.cfg.HotKeys != nil {
+		c.cfg.HotKeys.TouchCounts(vertexType, r.hits)
 	}
 }

@@ -2,7 +2,6 @@ package countcopy
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -15,8 +14,8 @@ const (
 	// maxMissOneIn is the share of the vertices that may lack a copy. With one in 100, a fifth of the pages do.
 	maxMissOneIn = 100
 
-	// Whenever the copies have become full, a sweep evicts up to one in fullEvictOneIn of them.
-	fullEvictOneIn = 8
+	// Whenever the copies have become full, a sweep evicts one in fullEvictOneIn of those that were not read.
+	fullEvictOneIn = 4
 	// Otherwise, a sweep evicts all copies that were not read for idleSweepInterval.
 	idleSweepInterval = time.Hour
 )
@@ -34,7 +33,7 @@ func (c *Copies) runSweeps(ctx context.Context) {
 	lastSweep := time.Now()
 
 	for wait.Sleep(ctx, checkInterval) == nil {
-		isFull := c.budget.isFull.Load()
+		isFull := c.isFull.Load()
 		hits, absent := c.stats.Hits.Load(), int64(c.stats.Absent.Load())
 		c.lacksMemory.Store(isFull && (absent-absentBefore)*maxMissOneIn > hits-hitsBefore)
 		hitsBefore, absentBefore = hits, absent
@@ -53,25 +52,11 @@ func (c *Copies) runSweeps(ctx context.Context) {
 			c.sweep(fullEvictOneIn)
 			lastSweep = time.Now()
 		}
-
-		c.makeRoomForTable()
 	}
 }
 
-// sweep evicts copies that nobody has read since the previous sweep. It evicts at most 1/oneIn of the copies.
+// sweep evicts about 1/oneIn of the copies that nobody has read since the previous sweep.
 func (c *Copies) sweep(oneIn int) {
-	for _, t := range c.currentTables() {
-		for i := range numPartitions {
-			t.sweep(i, oneIn)
-		}
-	}
-	c.budget.isFull.Store(false)
-}
-
-// makeRoomForTable removes the smallest table if there are maxTables. Shapes that were read only once thus cannot keep
-// a popular one out.
-func (c *Copies) makeRoomForTable() {
-	if tables := c.currentTables(); len(tables) == maxTables {
-		c.pruneTables(slices.MinFunc(tables, func(a, b *table) int { return a.cells() - b.cells() }))
-	}
+	c.cfg.Table.SweepCopies(oneIn)
+	c.isFull.Store(false)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -54,8 +55,8 @@ func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) re
 	}
 	tier := NewTier(TierConfig{Timeout: 10 * time.Second, TTL: 10 * time.Hour}, clients(), w.m)
 	must(b, NewFeeder(FeederConfig{}, clients(withFeederOptions), w.m).Sync(b.Context()))
-	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14), 0) // This tier never caches an entry.
-	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14), 1<<30)
+	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14), nil) // This tier never caches an entry.
+	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14), storetest.NewCache(1<<30))
 	w.redis, w.hot = w.reader(b, cold), w.reader(b, hot)
 	for _, q := range w.allQueries() {
 		for range 2 {

@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/testenv/redistest"
@@ -368,7 +369,7 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 				m, r := cachetest.NewModel(16), &countedConn{modelRedis: newModelRedis()}
 				tier := newTier(TierConfig{}, r, cache.NewSingleFlight(m))
 				defer tier.Close()
-				hot := cache.NewMemoryTier(tier, cache.NewTopK(64), 1<<20)
+				hot := cache.NewMemoryTier(tier, cache.NewTopK(64), storetest.NewCache(1<<20))
 				follower := cache.NewLogFollower(m, time.Second, 0)
 				reader := cachetest.NewReader(m, hot, follower)
 				ctx, stop := context.WithCancel(t.Context())

@@ -24,6 +24,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -310,7 +311,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	q := &queryHitCounter{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
 	tier := NewTier(TierConfig{Timeout: time.Second}, clientOf(b, s),
 		loadRecorder{cache.NewSingleFlight(w.m), q.loaded})
-	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024), 1<<20)
+	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024), storetest.NewCache(1<<20))
 	feeder := NewFeeder(FeederConfig{}, clientOf(b, s, withFeederOptions), w.m)
 	must(b, feeder.Sync(ctx))
 	before := usedMemory(b, admin)

@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/cache/rediscache/rediscachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
@@ -48,7 +49,7 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 			cache.NewSingleFlight(slowLoads{o.m}))
 		t.Cleanup(tier.Close)
 		follower := cache.NewLogFollower(o.m, oracleBound, memoryBytes)
-		hot := cache.NewMemoryTier(tier, cache.NewTopK(64), memoryBytes)
+		hot := cache.NewMemoryTier(tier, cache.NewTopK(64), storetest.NewCache(memoryBytes))
 		o.memory = hot
 		audit := cache.NewAuditor(hot, o.m, follower)
 		running.Go(func() { follower.Run(ctx, func(err error) { t.Error(err) }) })

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -48,7 +49,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	feeder := NewFeeder(FeederConfig{}, clientOf(b, s, withFeederOptions), m)
 	gateway := func() func(cachetest.Query) {
 		hot := cache.NewMemoryTier(NewTier(TierConfig{}, clientOf(b, s), cache.NewSingleFlight(storage)),
-			cache.NewTopK(4096), 1<<24)
+			cache.NewTopK(4096), storetest.NewCache(1<<24))
 		r := cachetest.NewReader(storage, hot, follower)
 		return func(q cachetest.Query) {
 			_, err := r.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q},

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/proto/clocktest"
 )
 
@@ -408,7 +409,7 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 		}, g.conn, cache.NewSingleFlight(st))
 
 		// Only the second gateway has a memory tier.
-		g.memory = cache.NewMemoryTier(g.tier, cache.NewTopK(16), i<<20)
+		g.memory = cache.NewMemoryTier(g.tier, cache.NewTopK(16), storetest.NewCache(i<<20))
 		g.follower = cache.NewLogFollower(st, simBound, i<<17)
 		g.reader = cachetest.NewReader(st, s.upperTiers(g), g.follower)
 		s.gateways = append(s.gateways, g)

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
@@ -37,7 +38,7 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 	for name, above := range map[string]func(*testing.T, *Tier) cache.Source{
 		"Redis": func(_ *testing.T, tier *Tier) cache.Source { return tier },
 		"MemoryOverRedis": func(t *testing.T, tier *Tier) cache.Source {
-			h := cache.NewMemoryTier(tier, cache.NewTopK(64), 32<<20)
+			h := cache.NewMemoryTier(tier, cache.NewTopK(64), storetest.NewCache(32<<20))
 			t.Cleanup(func() {
 				if h.Stats().Hits.Load() == 0 {
 					t.Error("the memory tier had no hits")
@@ -331,7 +332,7 @@ func TestReadThatLoadsItsEntryIsNotAHit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newScenario(t, simFaults{})
 			follower := cache.NewLogFollower(w.m, time.Hour, 0)
-			memory := cache.NewMemoryTier(w.tier, cache.NewTopK(64), memoryBytes)
+			memory := cache.NewMemoryTier(w.tier, cache.NewTopK(64), storetest.NewCache(memoryBytes))
 			reader := cachetest.NewReader(w.m, memory, follower)
 			v := graph.Vertex{Type: 1, ID: 7}
 			queries := []cachetest.Query{

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/peer"
@@ -24,9 +25,6 @@ import (
 
 const (
 	trackedKeys = 4096 // capacity of the hot key detector
-	// The log follower gets 1/followerShare of the cache's memory, which is about one cell for each entry.
-	followerShare    = 9
-	maxFollowerBytes = 128 << 20
 	// cacheLoadTimeout is how long a read waits for a missing entry before it queries storage itself.
 	cacheLoadTimeout = 500 * time.Millisecond
 	// feedsPerStaleness is how many times changes are pushed to Redis in each CacheConfig.Staleness interval.
@@ -108,14 +106,14 @@ func (n *instance) openCache() error {
 func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalClient) {
 	c, a := n.cache, &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
-	a.Follower = cache.NewLogFollower(a.Storage, n.cfg.Cache.Staleness, n.followerBytes())
+	a.Follower = cache.NewLogFollower(a.Storage, n.cfg.Cache.Staleness, int(n.memory.LogFollower))
 	c.reader = a.Storage // Unlike the router, it tells a tiers.HitSample about the misses.
 
 	cfg := countcopy.Config{
 		Storage:   n.router,
+		Table:     store.NewCountTable(n.graph.Meta(), n.graph.Replicas.PageCache(), n.graph.Replicas.Get),
 		Follower:  a.Follower,
 		Peers:     a.CopyListers,
-		Reserve:   n.graph.Replicas.PageCache().Reserve,
 		MaxCopies: n.cfg.Cache.MaxCountCopies,
 	}
 	if cfg.MaxCopies == noCopyLimit {
@@ -123,14 +121,11 @@ func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalC
 	}
 
 	if client != nil {
-		a.Tier = n.newRedisTier(client)
-		cfg.Redis = tiers.Traced("redis", a.Tier)
 		cfg.HotKeys = n.startHotKeys(ctx)
+		n.startRedisReader(ctx, client, cfg.HotKeys)
+		cfg.Redis = a.Memory
 	}
 	a.Copies = countcopy.New(cfg)
-	if client != nil {
-		n.startRedisReader(ctx, cfg.HotKeys)
-	}
 	c.reader = &copiedBackend{
 		DataBackend: c.reader,
 		addHits:     n.graph.AddCachedReads,
@@ -148,11 +143,6 @@ func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalC
 			n.discardWrongEntry(ctx, cache.CountsKey(graph.SlotOf(v), v), errWrongCopy)
 		})
 	})
-}
-
-// followerBytes returns the memory with which the log follower tells the vertices of a slot apart.
-func (n *instance) followerBytes() int {
-	return int(min(n.memory.ReadCache/followerShare, maxFollowerBytes))
 }
 
 func (n *instance) newRedisTier(client redis.UniversalClient) *rediscache.Tier {
@@ -185,9 +175,15 @@ func (n *instance) startHotKeys(ctx context.Context) *cache.TopK {
 }
 
 // startRedisReader stacks the tiers that serve what the copies of counts do not.
-func (n *instance) startRedisReader(ctx context.Context, hotKeys *cache.TopK) {
+func (n *instance) startRedisReader(ctx context.Context, client redis.UniversalClient, hotKeys *cache.TopK) {
+	var memory cache.Memory
+	if n.cfg.readCachePercent() > 0 {
+		memory = n.graph.Replicas.PageCache()
+	}
+
 	a := &n.cache.admin
-	a.Memory = cache.NewMemoryTier(a.Copies, hotKeys, int(n.memory.ReadCache)-n.followerBytes())
+	a.Tier = n.newRedisTier(client)
+	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, memory)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, a.Follower)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, a.Follower)
 

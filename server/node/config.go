@@ -199,10 +199,11 @@ type StorageConfig struct {
 type CacheConfig struct {
 	// Staleness is the maximum age of a cached result, from `100ms` to `1m`. Use the same value on all nodes.
 	Staleness time.Duration `yaml:"staleness"`
-	// MaxCountCopies limits the vertices whose counts a node copies, which it does if it lacks some shards or uses
-	// Redis. 0 disables the copies. -1 allows as many as fit in `memory`.
+	// MaxCountCopies limits the vertices whose counts a node copies from the shards that it lacks.
+	// 0 disables the copies. -1 allows as many as fit in `memory`.
 	MaxCountCopies int `yaml:"max_count_copies"`
-	// MemoryPercent is the share of `memory` for the lists that a node keeps from Redis, up to 30. 0 keeps none.
+	// MemoryPercent is the share of `memory`, up to 30, that a node with Redis adds to its cache. The lists from Redis
+	// share that cache with all other data, but 0 keeps none of them.
 	// -1 means 30 on a gateway without storage, and 6 on a node with both roles.
 	MemoryPercent int `yaml:"memory_percent"`
 	// TTL is the lifetime of an entry in Redis, from `1m` to `720h`. It does not affect freshness.

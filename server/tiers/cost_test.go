@@ -51,7 +51,7 @@ func TestMessagesOfHitDoNotGrowWithShards(t *testing.T) {
 	for _, shards := range []int{1, 8} {
 		clocktest.Run(t, func(t *testing.T) {
 			storage, requests := newGateway(t, shards)
-			tier := &countingSource{Source: cache.NewMemoryTier(storage, cache.NewTopK(100), 1<<20)}
+			tier := &countingSource{Source: cache.NewMemoryTier(storage, cache.NewTopK(100), storetest.NewCache(1<<20))}
 			follower := cache.NewLogFollower(storage, time.Second, 0)
 			go follower.Run(t.Context(), func(err error) { t.Error(err) })
 			reader := cache.NewReader(storage, tier, follower)

@@ -65,7 +65,7 @@ func newFedCache(t *testing.T, now func() time.Time) *fedCache {
 	c.tier = rediscache.NewTier(
 		rediscache.TierConfig{Timeout: time.Minute, LoadTimeout: time.Minute}, client, c.storage)
 	t.Cleanup(c.tier.Close)
-	c.memory = cache.NewMemoryTier(c.tier, cache.NewTopK(8), 8<<20)
+	c.memory = cache.NewMemoryTier(c.tier, cache.NewTopK(8), storetest.NewCache(8<<20))
 
 	for _, def := range schema.EdgeTypes() {
 		c.types = append(c.types, def.ID)

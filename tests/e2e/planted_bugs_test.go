@@ -42,14 +42,14 @@ func plantedBugs() []plantedBug {
 	return append(regionBugs(), []plantedBug{
 		{name: "copy ignores its token", needsDividedData: true, edits: []sourceEdit{{
 			"cache/countcopy/read.go",
-			"r.session.Requirement(slot, slot).MetAt(row.round.Through)",
+			"r.session.Requirement(slot, slot).MetAt(round.Through)",
 			"($OLD || $BUG)",
 		}}},
 		{name: "copy ignores the staleness bound", needsDividedData: true, edits: []sourceEdit{
 			{"cache/countcopy/follow.go", "if !f.IsFresh(round, now)", "$OLD && (round == nil || !$BUG)"},
 		}},
 		{name: "copy is not refreshed", needsDividedData: true, edits: []sourceEdit{
-			{"cache/countcopy/follow.go", "t.apply(change, c.cfg.Follower)", "if $BUG { continue }; $OLD"},
+			{"cache/countcopy/follow.go", "s := &c.slots[change.Slot]", "if $BUG { return }; $OLD"},
 		}},
 		bug("unsynced log", "kv/shard/internal/raftlog/committer.go",
 			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),

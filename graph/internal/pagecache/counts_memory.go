@@ -20,6 +20,9 @@ type slotCounts struct {
 	size atomic.Int64 // bytes; changed only with mu held
 	// changed is the Version of the last change to any count or row of the slot, even one that is not cached.
 	changed atomic.Uint64
+
+	copied            atomic.Uint64 // see CopyVersion
+	copies, copyBytes int64
 }
 
 // change calls f with the lock of key's slot held. f receives the group's table for that slot, or nil, and returns
@@ -32,7 +35,9 @@ func (c *Cache) change(group *countsGroup, key Key, f func(*countsTable) *counts
 	t := f(old)
 	if t != old {
 		group[slot].Store(t)
-		c.dropOtherRanges(slot, t)
+		if t != nil {
+			c.dropOtherRanges(slot, Version(t.version.Load()))
+		}
 		c.measure(slot)
 	}
 	s.mu.Unlock()
@@ -51,32 +56,47 @@ func (c *Cache) tablesOf(slot graph.Slot, f func(place *atomic.Pointer[countsTab
 	}
 }
 
-// dropOtherRanges removes the tables of a slot whose version range differs from that of current, which may be nil.
-func (c *Cache) dropOtherRanges(slot graph.Slot, current *countsTable) {
-	if current == nil {
-		return
-	}
-
+// dropOtherRanges removes the tables of a slot that are not in the range of the given version.
+func (c *Cache) dropOtherRanges(slot graph.Slot, version Version) {
 	c.tablesOf(slot, func(place *atomic.Pointer[countsTable], t *countsTable) {
-		if !SameRange(Version(t.version.Load()), Version(current.version.Load())) {
+		if !SameRange(Version(t.version.Load()), version) {
 			place.Store(nil)
 		}
 	})
 }
 
 // measure accounts for the tables of a slot after they have changed. It requires the lock of the slot.
-func (c *Cache) measure(slot graph.Slot) {
-	var size int64
-	c.tablesOf(slot, func(_ *atomic.Pointer[countsTable], t *countsTable) { size += int64(t.bytes()) })
+func (c *Cache) measure(slot graph.Slot) (hasGrown bool) {
+	var size, copies, copyBytes int64
+	c.tablesOf(slot, func(_ *atomic.Pointer[countsTable], t *countsTable) {
+		size += int64(t.bytes())
+		if t.holdsCopies() {
+			copies += int64(t.used)
+			copyBytes += int64(t.bytes())
+		}
+	})
 
-	old := c.slots[slot].size.Swap(size)
-	c.countBytes.Add(size - old)
-	c.usedSlots.Add(min(size, 1) - min(old, 1))
+	// Most calls change nothing, and must not write the counters that all slots share.
+	s := &c.slots[slot]
+	old := s.size.Swap(size)
+	addNonzero(&c.countBytes, size-old)
+	addNonzero(&c.usedSlots, min(size, 1)-min(old, 1))
+	addNonzero(&c.copies, copies-s.copies)
+	addNonzero(&c.copyBytes, copyBytes-s.copyBytes)
+	addNonzero(&c.copySlots, min(copyBytes, 1)-min(s.copyBytes, 1))
+	s.copies, s.copyBytes = copies, copyBytes
+	return size > old
+}
+
+func addNonzero(counter *atomic.Int64, delta int64) {
+	if delta != 0 {
+		counter.Add(delta)
+	}
 }
 
 // countLimit returns the bytes that all counts may use. Lent memory comes from the pages first, because
 // a count saves a lookup with a small fraction of a page's memory.
-func (c *Cache) countLimit() int64 { return int64(min(c.limit/3*2, (c.limit-c.givenAway())/5*4)) }
+func (c *Cache) countLimit() int64 { return int64(min(c.limit/3*2, (c.limit-int(c.lent.Load()))/5*4)) }
 
 // countsExceed reports whether the counts have more than the given bytes, and could shrink.
 func (c *Cache) countsExceed(bytes int64) bool {

@@ -1,6 +1,8 @@
 package pagecache
 
 import (
+	"bytes"
+	"sync/atomic"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -57,5 +59,61 @@ func TestLaterSlotsTakeMemoryFromEarlierOnes(t *testing.T) {
 	c.DropCounts(0, graph.NumSlots-1)
 	if bytes, slots := c.Stats().Bytes, c.usedSlots.Load(); bytes != 0 || slots != 0 {
 		t.Errorf("%d bytes remain in %d slots", bytes, slots)
+	}
+}
+
+func TestCopiesTakeMemoryFromFullReplicas(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
+	const limit, copies = 4 << 20, 40_000
+
+	c := New(limit)
+	version := c.NewRange()
+	var copied []Key
+	for id := range uint64(2_000_000) {
+		if key := (Key{id: id}); key.slot() < 1024 {
+			c.FillCount(key, 1, version, version)
+		} else if key.slot() < 2048 && len(copied) < copies {
+			copied = append(copied, key)
+		}
+	}
+
+	for _, key := range copied {
+		c.StoreCopy(key.vertex(), []Count{{key, 1}}, copies)
+	}
+	if n, _ := c.CopySize(); n != copies || c.Stats().Bytes > limit*2/3 {
+		t.Errorf("got %d of %d copies, and %d bytes in all", n, copies, c.Stats().Bytes)
+	}
+}
+
+func TestEntriesShareMemoryWithPages(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
+	const limit = 8 << 20
+	c, hot := New(limit), [3]uint64{1 << 40}
+	c.PutEntry(hot, []byte("hot"))
+
+	var buf []byte
+	for id := range uint64(20_000) {
+		value := bytes.Repeat([]byte{byte(id)}, int(1+id*id%3000))
+		c.PutEntry([3]uint64{id % 15_000, 1, 2}, value)
+
+		buf = buf[:0]
+		if string(c.GetEntry(&buf, hot)) != "hot" {
+			t.Fatalf("the entry in use is gone after %d others", id)
+		}
+		if id%7 == 0 && !bytes.Equal(c.GetEntry(&buf, [3]uint64{id % 15_000, 1, 2}), value) {
+			t.Fatalf("entry %d is wrong", id)
+		}
+	}
+	if all, entries := c.Stats().Bytes, c.EntryBytes(); all > limit || entries > all || entries < limit*8/10 {
+		t.Errorf("the entries have %d of %d bytes, limit is %d", entries, all, limit)
+	}
+
+	c.Evict(entryKey(hot))
+	var latest atomic.Uint64
+	for id := range uint64(500_000) {
+		c.Fill(Key{id: id}, nil, 0, &latest)
+	}
+	if n := c.EntryBytes(); n != 0 {
+		t.Errorf("%d bytes of unused entries remain beside newer pages", n)
 	}
 }

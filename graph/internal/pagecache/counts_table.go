@@ -144,6 +144,11 @@ func (r countsRecord) code(field int) uint64 {
 	return word.Load() >> shift & mask
 }
 
+func (r countsRecord) setCode(field int, code uint64) {
+	word, shift, mask := r.locate(field)
+	word.Store(word.Load()&^(mask<<shift) | code<<shift)
+}
+
 func (r countsRecord) tag() uint64 { return r[0].Load() >> tagShift }
 
 func tagOf(hash uint64) uint64 { return hash << tagShift >> tagShift }
@@ -302,8 +307,7 @@ func (t *countsTable) store(r countsRecord, field int, count uint64) {
 		large.count.Store(count)
 	}
 
-	word, shift, mask := r.locate(field)
-	word.Store(word.Load()&^(mask<<shift) | code<<shift)
+	r.setCode(field, code)
 }
 
 // records returns the records that are in use.

@@ -13,6 +13,11 @@ const (
 	maxWriteBufferBytes = 192 << 20
 	maxLogMemtableBytes = 32 << 20
 	maxHeapGrowthBytes  = 128 << 20
+
+	// The log follower gets 1/followerShare of the memory for reading through Redis, which is about one cell for each
+	// entry.
+	followerShare    = 9
+	maxFollowerBytes = 128 << 20
 )
 
 // MaxReadCachePercent is the largest valid value of Settings.ReadCachePercent.
@@ -21,7 +26,7 @@ const MaxReadCachePercent = 30
 // Settings are the parts of a node's configuration that determine its Budget.
 type Settings struct {
 	Total Size
-	// ReadCachePercent is the share of Total for the in-process cache in front of Redis.
+	// ReadCachePercent is the share of Total that a node with Redis adds to its page cache.
 	ReadCachePercent int
 	// RaftLogBytes is the size of the Raft logs that forces a flush of the state store.
 	RaftLogBytes int64
@@ -34,9 +39,9 @@ type Budget struct {
 	Total Size // never Auto
 
 	State, Log  Engine
-	PageCache   int64 // edge list pages, counts and their copies, counters, string IDs and edge filters
+	PageCache   int64 // pages, counts and their copies, counters, string IDs, edge filters and Redis entries
 	WriteBuffer int64 // changed pages that are not yet in the state store
-	ReadCache   int64 // in-process cache in front of Redis
+	LogFollower int64 // the table with which a node that reads through Redis tells changed vertices apart
 
 	// GoLimit is the soft memory limit of the Go runtime.
 	GoLimit int64
@@ -56,9 +61,10 @@ func NewBudget(s Settings) Budget {
 	b := Budget{Total: s.Total.resolve()}
 	total := int64(b.Total)
 	usable := total - programBytes - total/20 // The runtime can briefly exceed its soft limit.
-	b.ReadCache = total * int64(s.ReadCachePercent) / 100
+	readCache := total * int64(s.ReadCachePercent) / 100
+	b.LogFollower = min(readCache/followerShare, maxFollowerBytes)
 
-	rest := usable*60/100 - b.ReadCache
+	rest := usable*60/100 - readCache
 	b.State.Memtable = min(rest/12, maxMemtableBytes, s.RaftLogBytes)
 	b.Log.Memtable = min(rest/48, maxLogMemtableBytes)
 	b.Log.BlockCache = b.Log.Memtable
@@ -69,7 +75,7 @@ func NewBudget(s Settings) Budget {
 	// edge filters when they need it. Any one kind of data can fill it, so a full page cache is common. The
 	// last 7% are therefore left for garbage.
 	b.State.BlockCache = rest * 21 / 100
-	b.PageCache = rest * 72 / 100
+	b.PageCache = rest*72/100 + readCache - b.LogFollower
 	if s.HasNoReplicas {
 		b.PageCache += b.State.bytes() + b.WriteBuffer
 	}

@@ -47,7 +47,7 @@ func TestBudgetLeavesRoomForGarbage(t *testing.T) {
 	for total := Min; total <= Max; total *= 2 {
 		for _, percent := range []int{0, MaxReadCachePercent} {
 			b := NewBudget(Settings{Total: total, ReadCachePercent: percent, RaftLogBytes: 256 << 20})
-			heap := b.WriteBuffer + b.PageCache + b.ReadCache
+			heap := b.WriteBuffer + b.PageCache + b.LogFollower
 			all := heap + b.State.bytes() + b.Log.bytes()
 			smallest := min(b.PageCache, b.State.BlockCache, b.State.Memtable, b.Log.Memtable)
 			if all > int64(total)*6/10 || all < int64(total)*4/10 || heap > b.GoLimit*2/3 ||
