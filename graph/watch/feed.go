@@ -20,6 +20,8 @@ const (
 	feedPollTimeout = time.Second
 	// retryDelay is the pause after a failed read.
 	retryDelay = 100 * time.Millisecond
+	// catchUpTimeout is how long a watch that is behind its feed waits for an unavailable shard.
+	catchUpTimeout = 10 * time.Second
 	// feedReadInterval is the pause after a read that returned changes. It makes batches larger
 	// under load.
 	feedReadInterval = 10 * time.Millisecond
@@ -167,7 +169,7 @@ func (f *feed) next(ctx context.Context, after graph.Position) (*changeBatch, er
 		case behind:
 			// This read may reach a lagging replica and return nothing. In that case, read again instead of
 			// waiting on f.changed: the feed has already passed these changes and may never signal again.
-			b, err := f.hub.readBatch(ctx, graph.ChangesRequest{Shard: f.shard, After: after, Wait: feedPollTimeout})
+			b, err := f.readUnbuffered(ctx, after)
 			if err != nil {
 				return b, err
 			}
@@ -183,6 +185,20 @@ func (f *feed) next(ctx context.Context, after graph.Position) (*changeBatch, er
 			return nil, ctx.Err()
 		case <-f.hub.ctx.Done():
 			return nil, kv.ErrClosed
+		}
+	}
+}
+
+// readUnbuffered reads the changes after a position from the shard. It repeats a failed read for catchUpTimeout, so
+// that a slow election or a short outage does not disconnect the watcher.
+func (f *feed) readUnbuffered(ctx context.Context, after graph.Position) (*changeBatch, error) {
+	for start := time.Now(); ; {
+		b, err := f.hub.readBatch(ctx, graph.ChangesRequest{Shard: f.shard, After: after, Wait: feedPollTimeout})
+		if !graph.CanRetryRead(err) || time.Since(start) >= catchUpTimeout {
+			return b, err
+		}
+		if err := wait.Sleep(ctx, retryDelay); err != nil {
+			return nil, err
 		}
 	}
 }
