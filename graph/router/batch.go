@@ -90,12 +90,12 @@ func (r *Router) routeItems(
 			}
 		}
 
-		// Retries wait for an election, which a shard without a quorum cannot hold.
-		if outage := r.outageOfAll(remaining, slotAt); outage != nil {
-			err = outage
+		if len(remaining) == 0 {
 			break
 		}
-		if len(remaining) == 0 || !retries.next(ctx) {
+
+		var retry bool
+		if retry, err = r.awaitRetry(ctx, &retries, kind, err, r.outageOfAll(remaining, slotAt)); !retry {
 			break
 		}
 		slices.Sort(remaining) // Mutations of one source must keep their order.

@@ -13,10 +13,6 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// watchGrace is the extra time, beyond the normal timeout, that a running watch waits for a shard
-// leader. It keeps a slow election from disconnecting every watcher.
-const watchGrace = 10*time.Second - graph.LeaderTimeout
-
 // ChangeRows reads the change log of a shard. If req.After is graph.ChangesNow, the request goes to
 // the leader. Otherwise any sufficiently fresh replica may serve it.
 func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows graph.ChangeRows, err error) {
@@ -25,28 +21,11 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 		kind = kindLeaderRead
 	}
 
-	retries := newRetrier(r.cfg.Timeout)
-	if req.Wait > 0 {
-		retries.deadline = retries.deadline.Add(watchGrace)
-	}
-
-	for {
-		node := r.chooseNode(req.Shard, retries.attempt, kind)
-		err = r.readFrom(ctx, node, func(ctx context.Context, s Service) (err error) {
-			rows, err = s.ChangeRows(ctx, req)
-			return err
-		})
-
-		if err != nil || kind == kindLeaderRead {
-			r.observeResponse(req.Shard, node, err)
-		}
-		if !canRetry(err, kind) {
-			return rows, err
-		}
-		if !retries.next(ctx) {
-			return rows, r.finalError(req.Shard, err)
-		}
-	}
+	err = r.readShard(ctx, req.Shard, kind, nil, func(ctx context.Context, s Service) (err error) {
+		rows, err = s.ChangeRows(ctx, req)
+		return err
+	})
+	return rows, err
 }
 
 // LastChanges reads the position of each slot's last change from the leader of the slot's shard.
@@ -93,38 +72,27 @@ func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []
 func (r *Router) lastChangesOf(
 	ctx context.Context, ro graph.ReadOptions, id uint32, slots []graph.Slot, emit PositionFunc,
 ) error {
-	retries := newRetrier(r.cfg.Timeout)
-	for {
-		node := r.chooseNode(id, retries.attempt, readKind(ro))
-		positions := make([]graph.Position, len(slots))
-		var head graph.ShardHead
-		err := r.readFrom(ctx, node, func(ctx context.Context, s Service) (err error) {
-			head, err = s.LastChanges(ctx, ro, id, slots, positions)
-			return err
-		})
-		if err != nil || ro.Level == graph.Linearizable { // Otherwise a follower may have responded.
-			r.observeResponse(id, node, err)
-		}
-
-		if err == nil {
-			for i, s := range slots {
-				emit(s, head, positions[i])
-			}
-			return nil
-		}
-
-		if !canRetry(err, kindLeaderRead) {
-			return err
-		}
-		if err := r.retryRead(ctx, &retries, err); err != nil {
-			return r.finalError(id, err)
-		}
-		for _, s := range slots {
-			if r.meta.ShardOf(s) != id {
-				return r.lastChanges(ctx, ro, slots, emit)
-			}
-		}
+	hasSplit := func() bool {
+		return slices.ContainsFunc(slots, func(s graph.Slot) bool { return r.meta.ShardOf(s) != id })
 	}
+
+	var head graph.ShardHead
+	positions := make([]graph.Position, len(slots))
+	err := r.readShard(ctx, id, readKind(ro), hasSplit, func(ctx context.Context, s Service) (err error) {
+		head, err = s.LastChanges(ctx, ro, id, slots, positions)
+		return err
+	})
+	if graph.CanRetryRead(err) && hasSplit() {
+		return r.lastChanges(ctx, ro, slots, emit)
+	}
+	if err != nil {
+		return err
+	}
+
+	for i, s := range slots {
+		emit(s, head, positions[i])
+	}
+	return nil
 }
 
 // Watch streams the committed changes of all shards to emit. See [watch.Hub.Watch].

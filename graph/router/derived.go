@@ -43,7 +43,7 @@ func (r *Router) ComputedCounters(ctx context.Context, schema *graph.Schema) ([]
 
 // latestJobs returns the jobs of a shard, including all that had started before the call.
 func (r *Router) latestJobs(ctx context.Context, shard graph.ShardDescriptor) (jobs graph.ShardJobs, err error) {
-	err = r.readFromLeader(ctx, shard.First, func(ctx context.Context, s Service) error {
+	err = r.readFromLeader(ctx, shard.Shard, func(ctx context.Context, s Service) error {
 		// A deposed leader would answer ShardJobs, but it fails a linearizable read.
 		ro := graph.ReadOptions{Level: graph.Linearizable}
 		positions := make([]graph.Position, 1)

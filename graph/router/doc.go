@@ -22,7 +22,8 @@
 // Failed attempts are retried with backoff for up to [Config.Timeout]. A write is retried only if
 // it certainly had no effect, or if a request ID or writer ID deduplicates it. A call does not wait for a
 // shard that has lost its quorum while other shards work. It fails with [graph.ErrShardDown].
-// A request for a shard whose voters have all failed ends with [graph.ErrShardStopped].
+// A request for a shard whose voters have all failed ends with [graph.ErrShardStopped]. Every kind of request gives
+// up by the one rule in awaitRetry. A reader that must outlast an outage, such as a watch, calls again after a pause.
 //
 // Reads stay in their region while a replica there can serve them. A node in a standby region tries its region
 // several times before it asks a leader. If it can reach no voter, it tries each copy in its region and then fails.
@@ -35,7 +36,7 @@
 // A readCall routes a batch read as a series of readAttempts. In each attempt, readPolicy makes the
 // decisions, requestGroup owns the requests to other nodes, and readProgress tracks the items.
 // A lookupCall makes its first attempts through a batchQueue, whose lookupBatch runs one readAttempt for
-// all of its calls.
+// all of its calls. A read that names its shard, such as one of a change log or a ranking, uses readShard instead.
 //
 // To add a read, add it to [Service] and write its Router method. Both are in reads.go.
 package router

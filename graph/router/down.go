@@ -23,21 +23,21 @@ func (r *Router) hasLostQuorum(shard uint32) bool {
 	return 2*down > len(voters)
 }
 
-// isDown reports whether the shard of a slot has lost its quorum while another shard still has one. If no shard
-// has one, this node may be the one that is cut off, and waiting delays no call that could succeed.
-func (r *Router) isDown(slot graph.Slot) bool {
-	if r.cfg.IsDown == nil || !r.hasLostQuorum(r.meta.ShardOf(slot)) {
+// isDown reports whether a shard has lost its quorum while another shard still has one. If no shard has one,
+// this node may be the one that is cut off, and waiting delays no call that could succeed.
+func (r *Router) isDown(shard uint32) bool {
+	if r.cfg.IsDown == nil || !r.hasLostQuorum(shard) {
 		return false
 	}
 	return slices.ContainsFunc(r.meta.Owners(), func(d graph.ShardDescriptor) bool { return !r.hasLostQuorum(d.Shard) })
 }
 
-// outage returns an error if no election can give the shard of a slot a leader, because it has stopped or is down.
-func (r *Router) outage(slot graph.Slot) error {
-	if err := r.cfg.Stopped(r.meta.ShardOf(slot)); err != nil {
+// outageOf returns an error if no election can give a shard a leader, because it has stopped or is down.
+func (r *Router) outageOf(shard uint32) error {
+	if err := r.cfg.Stopped(shard); err != nil {
 		return err
 	}
-	if r.isDown(slot) {
+	if r.isDown(shard) {
 		return graph.ErrShardDown
 	}
 	return nil
@@ -46,7 +46,7 @@ func (r *Router) outage(slot graph.Slot) error {
 // outageOfAll returns the outage of one of the given items if each of them has one, and otherwise nil.
 func (r *Router) outageOfAll(indexes []int, slotAt func(i int) graph.Slot) (err error) {
 	for _, i := range indexes {
-		if err = r.outage(slotAt(i)); err == nil {
+		if err = r.outageOf(r.meta.ShardOf(slotAt(i))); err == nil {
 			return nil
 		}
 	}
@@ -65,17 +65,9 @@ func (r *Router) checkDestinations(s *graph.Schema, ms []graph.Mutation) error {
 	}
 
 	for i := range ms {
-		if err := r.outage(graph.SlotOf(destination(s, &ms[i]))); err != nil {
+		if err := r.outageOf(r.meta.ShardOf(graph.SlotOf(destination(s, &ms[i])))); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// finalError returns the error of a request to one shard whose retries have ended with err.
-func (r *Router) finalError(shard uint32, err error) error {
-	if stopped := r.cfg.Stopped(shard); stopped != nil {
-		return stopped
-	}
-	return err
 }

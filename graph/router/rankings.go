@@ -1,12 +1,9 @@
 package router
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -106,59 +103,19 @@ func readShards[T any](
 		parts := make([]T, len(owners))
 		var reads errgroup.Group
 		for i, shard := range owners {
-			reads.Go(func() error {
-				return r.readShard(ctx, shard, def, func(ctx context.Context, s Service) (err error) {
-					parts[i], err = read(ctx, s, shard)
-					return err
-				})
-			})
+			isObsolete := func() bool {
+				isDropped := def != nil && !r.meta.Schema().HasRanking(def)
+				return isDropped || !slices.Contains(r.meta.Owners(), shard)
+			}
+			readPart := func(ctx context.Context, s Service) (err error) {
+				parts[i], err = read(ctx, s, shard)
+				return err
+			}
+			reads.Go(func() error { return r.readShard(ctx, shard.Shard, kindLocalRead, isObsolete, readPart) })
 		}
 
 		if err := reads.Wait(); err == nil || slices.Equal(owners, r.meta.Owners()) || !retries.next(ctx) {
 			return parts, err
-		}
-	}
-}
-
-// readShard reads one shard's part for readShards. If a replica is still computing it, readShard tries all replicas
-// in turn, because the leader may be the one that is not ready.
-func (r *Router) readShard(
-	ctx context.Context, shard graph.ShardDescriptor, def *graph.RankingDef, read func(context.Context, Service) error,
-) error {
-	id := shard.Shard
-	first := rand.IntN(graph.MaxShards)
-	var notReady error
-
-	for retries := newRetrier(r.cfg.Timeout); ; {
-		node := r.chooseNode(id, retries.attempt, kindLocalRead)
-		if notReady != nil {
-			if r.IsStandby() && (retries.attempt < lateAttempt || r.isCutOff()) {
-				node = cmp.Or(r.chooseInRegion(id, retries.attempt), node)
-			} else if nodes := r.cfg.Replicas(id); len(nodes) > 0 {
-				node = nodes[(first+retries.attempt)%len(nodes)]
-			}
-		}
-
-		err := r.readFrom(ctx, node, read)
-		switch {
-		case errors.Is(err, graph.ErrRankingNotReady), errors.Is(err, graph.ErrTotalsNotReady):
-			notReady = err
-		case !canRetry(err, kindLocalRead):
-			return err
-		default:
-			r.observeResponse(id, node, err)
-		}
-
-		// A replica that is still computing its part explains more than one that cannot be reached.
-		if notReady != nil {
-			err = notReady
-		}
-		isDropped := def != nil && !r.meta.Schema().HasRanking(def)
-		if isDropped || !slices.Contains(r.meta.Owners(), shard) {
-			return err
-		}
-		if err := r.retryRead(ctx, &retries, err); err != nil {
-			return r.finalError(id, err)
 		}
 	}
 }

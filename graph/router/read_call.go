@@ -59,16 +59,8 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 		// The items are in the order in which they failed, but selectItems needs ascending indexes.
 		slices.Sort(remaining)
 
-		// Backoff gives an election time to finish, which is pointless if none of these shards can hold one.
-		if outage := r.outageOfAll(remaining, c.slotAt); outage != nil {
-			retries.attempt++ // The read tries the remaining copies without waiting for a leader.
-			if retries.attempt >= downAttempts {
-				return nil, outage
-			}
-			continue
-		}
-
-		if err := r.retryRead(ctx, &retries, failure); err != nil {
+		outage := r.outageOfAll(remaining, c.slotAt)
+		if retry, err := r.awaitRetry(ctx, &retries, readKind(c.opts), failure, outage); !retry {
 			return nil, err
 		}
 	}

@@ -2,10 +2,7 @@ package router
 
 import (
 	"context"
-	"errors"
 	"slices"
-
-	"github.com/lianadb/liana/graph"
 )
 
 // Regions describes the regions of a cluster. In a cluster without regions, no node is remote or a standby.
@@ -88,21 +85,4 @@ func (r *Router) readFrom(ctx context.Context, node string, read func(context.Co
 		return err
 	}
 	return runAttempt(ctx, kindLocalRead, func(ctx context.Context) error { return read(ctx, s) })
-}
-
-// retryRead waits for the next attempt of a read that has failed with err. If there is none, it returns the error
-// of the read. A read that is cut off from the voters does not wait for them, because a region returns too slowly.
-func (r *Router) retryRead(ctx context.Context, retries *retrier, err error) error {
-	isCutOff := r.isCutOff()
-	if isCutOff {
-		retries.cutOff++
-	}
-
-	switch {
-	case retries.cutOff < cutOffAttempts && retries.next(ctx):
-		return nil
-	case isCutOff && !errors.Is(err, graph.ErrNotFresh):
-		return graph.ErrPrimaryUnreachable
-	}
-	return err
 }

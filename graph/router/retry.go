@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -50,6 +51,31 @@ func (r *retrier) next(ctx context.Context) bool {
 		return ctx.Err() == nil
 	}
 	return !time.Now().After(r.deadline) && wait.Sleep(ctx, r.delay.NextBackOff()) == nil
+}
+
+// awaitRetry is the router's rule for giving up. It waits for the next attempt of a request that has failed, and
+// reports whether to make it. If not, err is the error of the request. outage is the result of outageOf for the shards
+// that the request still needs.
+func (r *Router) awaitRetry(
+	ctx context.Context, retries *retrier, kind requestKind, failure, outage error,
+) (retry bool, err error) {
+	isRead := kind != kindWrite
+
+	// Backoff gives an election time to finish, which is pointless if none of the shards can hold one. A read still
+	// tries the remaining copies, but without a pause.
+	if outage != nil {
+		retries.attempt++
+		return isRead && retries.attempt < downAttempts, outage
+	}
+
+	// A read does not wait for the voters in another region, because a region returns too slowly.
+	if isRead && r.isCutOff() {
+		retries.cutOff++
+		if !errors.Is(failure, graph.ErrNotFresh) {
+			failure = graph.ErrPrimaryUnreachable
+		}
+	}
+	return retries.cutOff < cutOffAttempts && retries.next(ctx), failure
 }
 
 // readAttemptTimeout limits a read on one node, which may be stalled or partitioned.

@@ -260,31 +260,5 @@ func (r *Router) startSpan(ctx context.Context, node string) (context.Context, c
 	return calltrace.Start(ctx, node)
 }
 
-// readFromLeader sends a read to the leader of the shard that owns slot and retries it as needed.
-func (r *Router) readFromLeader(ctx context.Context, slot graph.Slot, call func(context.Context, Service) error) error {
-	retries := newRetrier(r.cfg.Timeout)
-	for {
-		id := r.meta.ShardOf(slot)
-		node := r.chooseNode(id, retries.attempt, kindLeaderRead)
-		s, err := r.service(node)
-		if err == nil {
-			inner, step := r.startSpan(ctx, node)
-			err = runAttempt(inner, kindLeaderRead, func(ctx context.Context) error { return call(ctx, s) })
-			step.End()
-		}
-
-		r.observeResponse(id, node, err)
-		if !graph.CanRetryRead(err) {
-			return err
-		}
-		if err := r.outage(slot); err != nil {
-			return err
-		}
-		if !retries.next(ctx) {
-			return err
-		}
-	}
-}
-
 // Meta returns the cluster metadata.
 func (r *Router) Meta() *graph.Metadata { return r.meta }

@@ -88,8 +88,8 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 
 	for _, c := range r.meta.Owners() {
 		var jobs graph.ShardJobs
-		err = r.readFromLeader(ctx, c.First, func(ctx context.Context, s Service) error {
-			jobs, err = s.ShardJobs(ctx, r.meta.ShardOf(c.First))
+		err = r.readFromLeader(ctx, c.Shard, func(ctx context.Context, s Service) error {
+			jobs, err = s.ShardJobs(ctx, c.Shard)
 			return err
 		})
 		if err != nil {
@@ -297,7 +297,7 @@ func (r *Router) leasesToRenew(vs []graph.Vertex, now time.Duration) (shards []u
 // MayLoseData reports whether changing the schema to next might delete data in any shard.
 func (r *Router) MayLoseData(ctx context.Context, next *graph.Schema) (mayLose bool, err error) {
 	for _, shard := range r.meta.Owners() {
-		err = r.readFromLeader(ctx, shard.First, func(ctx context.Context, s Service) error {
+		err = r.readFromLeader(ctx, shard.Shard, func(ctx context.Context, s Service) error {
 			mayLose, err = s.ShardMayLoseData(ctx, shard, next)
 			return err
 		})
