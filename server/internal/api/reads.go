@@ -56,8 +56,7 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 		return err
 	}
 
-	srcType := def.NeighborType(graph.In - dir)
-	dstType := def.NeighborType(dir)
+	srcType, dstType := listTypes(def, dir)
 	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
 	if n > graph.MaxBatch {
 		return batchSizeError("dst_ids", n)
@@ -88,6 +87,15 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 		b.addEdge(kind, def, src, dst)
 	}
 	return err
+}
+
+// listTypes returns the type of the vertex that an edge list belongs to, and the type of the vertices at the other end
+// of its edges.
+func listTypes(def *graph.EdgeTypeDef, dir graph.Direction) (owner, neighbor graph.VertexType) {
+	if dir == graph.In {
+		return def.To, def.From
+	}
+	return def.From, def.To
 }
 
 // maxDetailedEdges keeps the response of HasEdges below a client's default limit of 4 MiB.
