@@ -164,7 +164,12 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 
 // shardsOn returns the shards that have a replica of any kind on a node or are moving one there.
 func shardsOn(m *Map, node string) []*Shard {
-	groups := append(m.Groups()[1:], &m.Catalog) // Messages name the catalog last.
+	var groups []*Shard
+	for i := range m.Shards {
+		groups = append(groups, &m.Shards[i])
+	}
+	groups = append(groups, &m.Catalog) // Messages name the catalog last.
+
 	return slices.DeleteFunc(groups, func(s *Shard) bool { return !s.HasVoter(node) && !s.HasReadReplica(node) })
 }
 
