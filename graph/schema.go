@@ -59,11 +59,14 @@ type MetricDef struct {
 	Name     string
 	Min, Max int64 // inclusive bounds that every increment enforces
 	Derived  bool
-	Periods  *Periods   // nil if the metric keeps none
-	SummedBy []*Derived // the derived counters that add up this metric
+	Periods  *Periods // nil if the metric keeps none
 
+	summedBy    []*Derived
 	computation computation
 }
+
+// SummedBy returns the derived counters that add up this metric. The caller must not modify them.
+func (d *MetricDef) SummedBy() []*Derived { return d.summedBy }
 
 // HasMin reports whether the metric has a lower bound.
 func (d *MetricDef) HasMin() bool { return d.Min != math.MinInt64 }

@@ -287,7 +287,7 @@ func (s *Schema) addMetricSum(path string, def *MetricDef, d *Derived, owned *Ed
 	}
 
 	d.SumMetric = summed.ID
-	summed.SummedBy = append(summed.SummedBy, d)
+	summed.summedBy = append(summed.summedBy, d)
 	return true, inheritPeriods(path, def, summed)
 }
 

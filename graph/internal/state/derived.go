@@ -178,7 +178,7 @@ func (dc *derivedCounters) metricChanged(c graph.CounterRef, delta graph.Sum) (e
 		return nil
 	}
 
-	for _, d := range def.SummedBy {
+	for _, d := range def.SummedBy() {
 		switch s := (summand{def: d, vertex: c.Vertex}); {
 		case !dc.isCounted(s):
 		case c.Period == 0:

@@ -215,7 +215,7 @@ func (p planner) metric(e *graph.CounterEdit) {
 		p.counter(period)
 		p.periodIndex(period, def.Periods)
 	}
-	for _, d := range def.SummedBy {
+	for _, d := range def.SummedBy() {
 		if p.View.Totals.Has(d.Over, graph.In) {
 			p.owners(d, e.Counter.Vertex)
 		}
