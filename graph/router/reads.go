@@ -4,14 +4,15 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/query"
 )
 
 // Service is the API that a node provides for its own replicas. The store implements it for this
 // node, and the peer client for other nodes.
 type Service interface {
-	query.Lister
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error)
+	Lookup(
+		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+	) (*graph.Token, error)
 	// LookupVersioned is Lookup at level MinimizeLatency for the lookups of several callers. It
 	// stores the version of slots[i] in versions[i], with which each caller checks and extends its own token.
 	LookupVersioned(
@@ -19,6 +20,14 @@ type Service interface {
 		results []graph.LookupResult, versions []graph.ReadVersion,
 	) error
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
+	// ReadLists and FindNeighbors read many lists per request, for traversals and set queries.
+	ReadLists(
+		ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+	) (*graph.Token, error)
+	FindNeighbors(
+		ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
+		found []graph.FoundNeighbors,
+	) (*graph.Token, error)
 	ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error)
 	ShardTotals(ctx context.Context, q graph.TotalsQuery) (graph.Totals, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
