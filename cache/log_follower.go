@@ -58,8 +58,8 @@ var (
 //
 // From the logs, it learns which vertices have changed. A write then makes only the entries of its own vertices stale,
 // and not all those of their slots. It skips a part of a log only if that has been trimmed or has too many changes. If
-// it cannot read the log for another reason, it asks the leader for the last change of each slot, and continues with the
-// log in the next round.
+// it cannot read the log for another reason, it asks the leader for the last change of each slot, and continues with
+// the log in the next round.
 //
 // All its positions only rise, and a slot's through rises last. Rounds may thus overlap, and readers take no lock.
 type LogFollower struct {

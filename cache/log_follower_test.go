@@ -102,7 +102,8 @@ func TestWriteMakesOnlyItsVertexStale(t *testing.T) {
 // followingGateway returns a function that lets all polls expire, polls again, and checks the counts of the vertices.
 func followingGateway(t *testing.T, logs *followedLogs, vertices uint64) func() {
 	follower := cache.NewLogFollower(logs, time.Second, 4<<20)
-	reader := cachetest.NewReader(logs.Model, cache.NewMemoryTier(logs.Model, cache.NewTopK(16), storetest.NewCache(1<<20)), follower)
+	memory := cache.NewMemoryTier(logs.Model, cache.NewTopK(16), storetest.NewCache(1<<20))
+	reader := cachetest.NewReader(logs.Model, memory, follower)
 
 	return func() {
 		time.Sleep(2 * time.Second)

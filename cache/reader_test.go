@@ -57,7 +57,8 @@ func hasNeighbor(t *testing.T, r *Reader, ro graph.ReadOptions, neighbor uint64)
 func TestFallbackKeepsMaxStaleness(t *testing.T) {
 	l := &listStorage{requests: map[Kind]int{}}
 	for _, limit := range []time.Duration{time.Hour, 0} {
-		_, err := hasNeighbor(t, NewReader(l, l, NewLogFollower(nil, time.Hour, 0)), graph.ReadOptions{MaxStaleness: limit}, 1)
+		reader := NewReader(l, l, NewLogFollower(nil, time.Hour, 0))
+		_, err := hasNeighbor(t, reader, graph.ReadOptions{MaxStaleness: limit}, 1)
 		if err != nil || l.opts.MaxStaleness != limit {
 			t.Errorf("storage got the limit %v and the read got error %v; want %v", l.opts.MaxStaleness, err, limit)
 		}

@@ -37,7 +37,8 @@ func (c *Copies) sampleCopies(plan *store.CopyPlan) (ids []uint64) {
 			break
 		}
 
-		if shard = c.meta.ShardOf(slot); !c.cfg.Table.Replicates(slot) && c.isFollowed(slot) {
+		shard = c.meta.ShardOf(slot)
+		if !c.cfg.Table.Replicates(slot) && c.isFollowed(slot) {
 			ids = c.cfg.Table.AppendUsedIDs(ids, slot, vertexType(plan), auditedCopies-len(ids))
 		}
 	}

@@ -1,10 +1,10 @@
-// Package countcopy keeps copies of the counts of the shards that a node lacks. A feed page then needs only the viewer's
-// own lists.
+// Package countcopy keeps copies of the counts of the shards that a node lacks. A feed page then needs only the
+// viewer's own lists.
 //
 // The copies live in the node's one table of counts, [store.CountTable], beside the counts of its own replicas. A copy
 // has every count that reads have asked for of its type of vertex, so any set of those columns can use it. A read takes
-// no lock, and never waits for a copy. It passes the rows that the table cannot serve to the next tier, and a background
-// goroutine then loads them in batches.
+// no lock, and never waits for a copy. It passes the rows that the table cannot serve to the next tier, and a
+// background goroutine then loads them in batches.
 //
 // # Freshness
 //

@@ -174,8 +174,8 @@ func (c *Copies) load(ctx context.Context, plan *store.CopyPlan, ids []uint64) e
 	return overtaken
 }
 
-// store stores the counts of a vertex if there is room, and reports whether they were current. They are not if the vertex
-// has changed since their version, or if Discard has been called since the number of invalidations was taken.
+// store stores the counts of a vertex if there is room, and reports whether they were current. They are not if the
+// vertex has changed since their version, or if Discard has been called since the number of invalidations was taken.
 func (c *Copies) store(
 	plan *store.CopyPlan, id uint64, results []graph.LookupResult, version graph.ReadVersion, invalidations uint64,
 ) bool {

@@ -16,8 +16,8 @@ type CopyPlan struct {
 	plan view.CountsPlan
 }
 
-// PlanCopies returns the plan whose copies can serve all given columns, which must have one vertex type. It ignores those
-// that are not valid for the current schema.
+// PlanCopies returns the plan whose copies can serve all given columns, which must have one vertex type. It ignores
+// those that are not valid for the current schema.
 func (t *CountTable) PlanCopies(columns []graph.Lookup) *CopyPlan {
 	schema := t.meta.Schema()
 	var wanted view.CountsPlan

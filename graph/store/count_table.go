@@ -10,8 +10,8 @@ import (
 )
 
 // A CountTable is a node's one table of counts, keyed by vertex. The state machines write the slots that the node
-// replicates. Package countcopy writes the others, through the methods in count_copies.go, and decides whether a slot is
-// fresh enough. A CountTable never reads the store, and is safe for concurrent use.
+// replicates. Package countcopy writes the others, through the methods in count_copies.go, and decides whether a slot
+// is fresh enough. A CountTable never reads the store, and is safe for concurrent use.
 type CountTable struct {
 	meta      *graph.Metadata
 	cache     *pagecache.Cache
@@ -53,8 +53,8 @@ type CountRow struct {
 	Changed graph.Position
 }
 
-// A CountReader holds the memory for reading a CountTable. The zero value is ready to use. It is not safe for concurrent
-// use, and must be used with only one table.
+// A CountReader holds the memory for reading a CountTable. The zero value is ready to use. It is not safe for
+// concurrent use, and must be used with only one table.
 type CountReader struct {
 	plans  planCache
 	plan   *view.CountsPlan

@@ -89,7 +89,8 @@ func (l *statList) addCopyStats(copies *countcopy.Copies) {
 	l.counter("copies", "refreshes_total", "Copies of counts that were read again after a change.", &s.Refreshes)
 
 	vertices, bytes := copies.Size()
-	l.add("copies", "vertices", "Vertices whose counts have copies, once for every 16 kinds of counts.", float64(vertices))
+	l.add("copies", "vertices", "Vertices whose counts have copies, once for every 16 kinds of counts.",
+		float64(vertices))
 	l.add("copies", "bytes", bytesHelp, float64(bytes))
 
 	l.addAuditResults("copies", &s.Audit)

@@ -10,7 +10,8 @@ import (
 const (
 	// minSlotBytes is the size of a slot that holds a small table. Evictions cannot make a slot in use much smaller.
 	minSlotBytes = 512
-	// maxVictims limits the slots from which one change evicts. Later changes continue, if the limit has fallen by more.
+	// maxVictims limits the slots from which one change evicts. Later changes continue, if the limit has fallen by
+	// more.
 	maxVictims = 8
 )
 

@@ -29,7 +29,8 @@ func (v *View) CachedVersion(p *CountsPlan) pagecache.Version {
 
 // ReadCached is like Read, but uses only the cache. It sets known[c*stride+i] for each result that it has stored.
 func (r *CountsReader) ReadCached(
-	cache *pagecache.Cache, plan *CountsPlan, rows []pagecache.Row, results []graph.LookupResult, known []bool, stride int,
+	cache *pagecache.Cache, plan *CountsPlan, rows []pagecache.Row,
+	results []graph.LookupResult, known []bool, stride int,
 ) {
 	r.packed.Read(cache, &plan.selection, rows)
 

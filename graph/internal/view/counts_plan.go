@@ -24,8 +24,8 @@ func CountPackedColumns(cache *pagecache.Cache, schema *graph.Schema, qs []graph
 	})
 }
 
-// CountCopiedColumns is like CountPackedColumns for the counts of all times that can have copies. A copy saves a message
-// to another node, so any label that an edge can have is worth its memory.
+// CountCopiedColumns is like CountPackedColumns for the counts of all times that can have copies. A copy saves a
+// message to another node, so any label that an edge can have is worth its memory.
 func CountCopiedColumns(schema *graph.Schema, qs []graph.Lookup) int {
 	return countColumns(qs, func(q *graph.Lookup) bool {
 		return !q.AllVariants && (isPacked(schema, q, graph.AllTime()) || countsAllowedLabel(schema, q))
