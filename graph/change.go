@@ -24,9 +24,6 @@ const (
 	// ListRepaired records that the destination vertex's copy of an edge was corrected to match the
 	// source vertex's copy. Earlier reads of the affected hash slot may have returned wrong data.
 	ListRepaired
-	// PeriodChanged records the change of one period of a metric. It sets Counter, Value and Delta. Only rankings
-	// receive it.
-	PeriodChanged
 )
 
 // Change is a decoded change log record. Writing an edge changes the edge lists of both its source

@@ -55,11 +55,6 @@ func (d *RankingDef) Counts(l ListKey) bool {
 	return l.Dir == d.Dir && slices.ContainsFunc(d.Edges, func(e *EdgeTypeDef) bool { return e.ID == l.Type })
 }
 
-// RanksMetricOf reports whether c is the total or a period of the ranking's metric.
-func (d *RankingDef) RanksMetricOf(c *CounterRef) bool {
-	return c.Key == "" && c.Vertex.Type == d.Vertex && c.Metric == d.Metric
-}
-
 // RankedVertex is the ID of a vertex and its count in a ranking.
 type RankedVertex struct {
 	ID    uint64

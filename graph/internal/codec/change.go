@@ -9,42 +9,21 @@ import (
 // ForEachChange calls fn for each change in row with a position > after. The changes share
 // memory with row, and fn must not retain the pointer. It skips the records that only the change
 // archive, a repair or a ranking reads.
-func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) error {
-	return ForEachChangeOrMark(row, after, func(c *graph.Change) error {
-		if c.Kind != graph.PeriodChanged {
-			fn(c)
-		}
-		return nil
-	}, nil)
-}
-
-// ForEachChangeOrMark is like ForEachChange, but includes the changes of periods. It also calls onMark, unless it is
-// nil, with each vertex whose job has started or ended.
-func ForEachChangeOrMark(
-	row []byte, after graph.Position, fn func(*graph.Change) error, onMark func(graph.Vertex) error,
-) (err error) {
+func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) (err error) {
 	r := ReadRow(row)
 	var c graph.Change
 	for r.Next() {
 		k := r.Rec.Kind
-		if k == RecState && onMark != nil && r.Rec.Position > after {
-			if v, isMark := ParseMarkKey([]byte(r.Rec.Key)); isMark {
-				if err := onMark(v); err != nil {
-					return err
-				}
-			}
-		}
-
-		if r.Rec.Position <= after || k == RecState || k == RecHide || k == RecDeleteHidden || k.isForRepair() {
+		isInternal := k == RecState || k == RecPeriod || k == RecHide || k == RecDeleteHidden || k.isForRepair()
+		if r.Rec.Position <= after || isInternal {
 			continue
 		}
+
 		if c, err = changeOf(&r.Rec); err != nil {
 			return err
 		}
 		c.CommitTime = r.CommitTime
-		if err := fn(&c); err != nil {
-			return err
-		}
+		fn(&c)
 	}
 	return r.Err()
 }
@@ -83,11 +62,8 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Kind = graph.ListRepaired
 		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 
-	case RecCounter, RecPeriod:
+	case RecCounter:
 		c.Kind = graph.CounterChanged
-		if r.Kind == RecPeriod {
-			c.Kind = graph.PeriodChanged
-		}
 		c.Counter = r.Counter()
 		c.Slot = c.Counter.Slot()
 		c.Value = r.Value

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	rankingPrefix  = "\xff\xf2" // The catalog, which shares the store, has the prefix 0xFFF1.
-	rankingVersion = 1
-	// totalsCheckpointVersion must differ from rankingVersion, because the version tells the two rows apart.
+	rankingPrefix = "\xff\xf2" // The catalog, which shares the store, has the prefix 0xFFF1.
+
+	rankingVersion          = 1
 	totalsCheckpointVersion = 2
 )
 
@@ -44,8 +44,8 @@ func DecodeRankingCheckpoint(row []byte) (RankingCheckpoint, error) {
 	return decodeRow[RankingCheckpoint](rankingVersion, row)
 }
 
-// TotalsKey takes the place of a ranking's key in the key of a TotalsCheckpoint. A checkpoint under the empty key may
-// include metrics that have expired, so it is not used.
+// TotalsKey takes the place of a ranking's key in the key of a TotalsCheckpoint, and sorts before all of them. A
+// checkpoint under the empty key may include metrics that have expired, so it is not used.
 const TotalsKey = "\x00totals"
 
 // TotalsCheckpoint holds the totals of each slot of a shard at one position of its change log.

@@ -1,8 +1,15 @@
 // Package ranking computes the top vertices of each shard for the rankings of the schema, and the shard's totals.
 //
-// Rankings have no replicated state, so the state machine does no work for them. Instead, every
-// replica keeps a small index in memory, which a background goroutine updates from the change log.
-// Followers do so too, so a failover loses nothing.
+// Neither has replicated state, so the state machine does no work for them. Instead, every replica keeps a summary in
+// memory, with the totals and a small index for each ranking. A background goroutine updates all of them in one pass
+// over the change log. Followers do so too, so a failover loses nothing.
+//
+// # Avoiding scans
+//
+// All slots are scanned on a new replica, for a new ranking, and if the shard has lost the timeline of the summary's
+// position. If the change log has a gap, the slots that changed are scanned. A split hands the moved slots to the
+// summary of the new shard. A restart continues from checkpoints, which hold the totals, the last result of each
+// ranking and a bound for each slot. They belong to the node, so snapshots, backups and checksums do not include them.
 //
 // # The index
 //
@@ -48,24 +55,12 @@
 // No write can give a metric an expiry, but a store can have such metrics from earlier builds. The change log does not
 // record the moment at which they expire. An index therefore counts its vertices again once one of them has expired.
 //
-// # Avoiding scans
-//
-// All slots are scanned when a ranking is added, and after a restore or a bulk load. If the change log
-// has a gap, the slots that changed are scanned. A split hands the moved slots to the index of the new
-// shard. A restart continues from a checkpoint, which holds the last result and a bound for each slot.
-// Checkpoints belong to the node, so snapshots, backups and checksums do not include them.
-//
 // # Totals
 //
-// The totals are the number of edges of each type and the sum of each metric. Every replica keeps them for each slot,
-// in the same way as an index. A slot is either unknown, or its totals are exact at a position of the change log. A
-// shard provides its totals only if all of its slots are known. A scan makes a slot known. A slot is unknown
-//
-//   - on a new replica,
-//   - if the change log has a gap, as after a restore, a bulk load or a recovery,
-//   - if the position belongs to a timeline that the shard has lost,
-//   - once one of its metrics has expired, or after a restart or a split if one is going to, and
-//   - after the repair of one of its Out lists, because the record does not say how the length has changed.
+// The totals are the number of edges of each type and the sum of each metric. The totals of a slot are either exact or
+// unknown, and a shard provides its totals only if all of its slots are known. A slot needs a scan once one of its
+// metrics has expired, and after a restart if one is going to. It also needs one after the repair of an Out list,
+// because the record does not say how the length has changed.
 //
 // The edge counts in the shard's own state cannot replace these totals, because a split does not divide them, and a
 // recovery that loses a split leaves them wrong.

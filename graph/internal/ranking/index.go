@@ -108,6 +108,14 @@ func (x *index) changed(src source, at graph.Slot, id uint64, newBound func(int6
 	return x.evict(src, s)
 }
 
+// forget makes a slot unknown.
+func (x *index) forget(at graph.Slot) {
+	if at >= x.first && int(at-x.first) < len(x.slots) {
+		x.slots[at-x.first] = slot{}
+		x.sorted = false
+	}
+}
+
 // evict limits the number of vertices that s tracks.
 func (x *index) evict(src source, s *slot) error {
 	keep := x.keep(s)

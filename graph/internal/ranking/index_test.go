@@ -10,6 +10,8 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // model is a source in which the slot of a vertex is its ID modulo the number of slots.
@@ -77,12 +79,20 @@ func verify(t *testing.T, x *index, m *model) {
 	}
 }
 
+// restarted returns what a node restores from the checkpoint of tr.
+func restarted(t *testing.T, tr *tracker) *tracker {
+	t.Helper()
+	c, err := codec.DecodeRankingCheckpoint(tr.checkpoint(0).Encode())
+	graphtest.Must(t, err)
+	return restoreTracker(c)
+}
+
 func TestIndexMatchesModel(t *testing.T) {
 	for seed := range uint64(8) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		m := &model{counts: make([]int64, 8000), slots: []int{1, 4, 16, 25}[seed%4]}
 		m.penalties = map[uint64]int64{}
-		tr := &tracker{index: index{slots: make([]slot, m.slots)}}
+		tr := &tracker{slots: make([]slot, m.slots)}
 		for range 10 {
 			// The popular vertices change, and are sometimes all in one slot.
 			base, stride, spread := rng.IntN(len(m.counts)), []int{1, m.slots}[rng.IntN(2)], 1+rng.IntN(len(m.counts))
@@ -112,7 +122,7 @@ func TestIndexMatchesModel(t *testing.T) {
 			}
 			switch rng.IntN(3) {
 			case 0:
-				tr = restoreTracker(tr.checkpoint())
+				tr = restarted(t, tr)
 			case 1:
 				_ = tr.tighten(t.Context(), m, time.Now().Add(time.Hour))
 			}
@@ -126,7 +136,7 @@ func TestSkewedWritesNeedFewReads(t *testing.T) {
 	for id := range m.counts {
 		m.counts[id] = int64(100_000 / (id + 1))
 	}
-	tr := &tracker{index: index{slots: make([]slot, m.slots)}}
+	tr := &tracker{slots: make([]slot, m.slots)}
 	if _, _, err := tr.rank(t.Context(), m, time.Now().Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +146,7 @@ func TestSkewedWritesNeedFewReads(t *testing.T) {
 		m.add(&tr.index, rng.Uint64N(uint64(len(m.counts))), 1)
 	}
 	verify(t, &tr.index, m)
-	verify(t, &restoreTracker(tr.checkpoint()).index, m)
+	verify(t, &restarted(t, tr).index, m)
 	if m.scans > 0 || m.probes > 3*graph.MaxRankingSize {
 		t.Errorf("%d writes and a restart caused %d scans and %d counts", writes, m.scans, m.probes)
 	}
@@ -151,11 +161,11 @@ func TestControversialVerticesNeedNoScan(t *testing.T) {
 			m.penalties[uint64(id)] = m.counts[id]
 		}
 	}
-	tr := &tracker{index: index{slots: make([]slot, m.slots)}}
+	tr := &tracker{slots: make([]slot, m.slots)}
 	if _, _, err := tr.rank(t.Context(), m, time.Now().Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	restarted := restoreTracker(tr.checkpoint())
+	restored := restarted(t, tr)
 
 	m.scans = 0
 	clear(m.penalties)
@@ -165,8 +175,8 @@ func TestControversialVerticesNeedNoScan(t *testing.T) {
 		t.Errorf("the advance of the window caused %d scans", m.scans)
 	}
 
-	restarted.timePassed()
-	verify(t, &restarted.index, m)
+	restored.timePassed()
+	verify(t, &restored.index, m)
 }
 
 // A change never adds more to a count than maxGain says, in the current window or in a later one.
@@ -188,18 +198,20 @@ func TestMaxGain(t *testing.T) {
 			}
 			return weights.Of(e.Props)
 		}
-		expect := func(gain int64, kind graph.ChangeKind, e edgelist.Edge) {
-			if got := maxGain(def, &graph.Change{Kind: kind, Edge: e}, since); got < max(gain, 0) {
+		expect := func(gain int64, kind codec.RecordKind, e edgelist.Edge) {
+			rec := &codec.Record{Kind: kind, Time: e.Time, Props: e.Props, Bits: codec.SyncVisible}
+			if got := maxGain(def, rec, since); got < max(gain, 0) {
 				t.Fatalf("change of kind %d to %+v: got %d, want at least %d", kind, e, got, gain)
 			}
 		}
 
 		for _, e := range edges {
-			expect(weigh(e), graph.EdgeAdded, e)
-			expect(-weigh(e), graph.EdgeDeleted, edgelist.Edge{Time: e.Time})
+			expect(weigh(e), codec.RecAdd, e)
+			expect(-weigh(e), codec.RecDelete, edgelist.Edge{Time: e.Time})
 			for _, old := range edges {
-				expect(weigh(e)-weigh(old), graph.EdgeUpdated, e)
-				expect(weigh(e)-weigh(old), graph.ListRepaired, edgelist.Edge{Time: e.Time})
+				expect(weigh(e)-weigh(old), codec.RecUpdate, e)
+				expect(weigh(e)-weigh(old), codec.RecSync, e)
+				expect(weigh(e)-weigh(old), codec.RecRepaired, edgelist.Edge{Time: e.Time})
 			}
 		}
 	}
@@ -207,12 +219,12 @@ func TestMaxGain(t *testing.T) {
 
 func TestCheckpointForgetsDeletedVertex(t *testing.T) {
 	m := &model{counts: make([]int64, 10), slots: 2}
-	tr := &tracker{index: index{slots: make([]slot, m.slots)}}
+	tr := &tracker{slots: make([]slot, m.slots)}
 	m.counts[7], m.counts[3] = 1, 1
 	verify(t, &tr.index, m)
 	m.add(&tr.index, 7, -1)
 	verify(t, &tr.index, m)
-	if s := restoreTracker(tr.checkpoint()).slots[1]; len(s.entries) != 1 || s.entries[0].ID != 3 || s.rest.ID != 0 {
+	if s := restarted(t, tr).slots[1]; len(s.entries) != 1 || s.entries[0].ID != 3 || s.rest.ID != 0 {
 		t.Errorf("the checkpoint holds %+v, want only vertex 3", s)
 	}
 }

@@ -1,7 +1,6 @@
 package ranking
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,32 +10,20 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
-	// maxAge limits the staleness of a shard's result. The rest of the documented 10 s covers the
-	// router's cache and the time for which a partitioned leader keeps serving.
-	maxAge = 8 * time.Second
-
 	// The pause between updates is pauseFactor times as long as the last update took, within limits.
 	pauseFactor = 20
 	minPause    = 500 * time.Millisecond
 	maxPause    = 3 * time.Second
 
-	scanBudget         = 200 * time.Millisecond // time for scans in one update
-	checkpointInterval = time.Minute
-
-	// windowLead is how long before its start the next window of a metric is ranked.
-	windowLead = 15 * time.Minute
+	scanBudget = 200 * time.Millisecond // time for scans in one update
 )
-
-type trackerID struct {
-	shard uint32
-	key   string // see graph.RankingDef.Key
-}
 
 // Service maintains the rankings and the totals of a node's replicas. It is safe for concurrent use.
 type Service struct {
@@ -45,61 +32,22 @@ type Service struct {
 	store    kv.Store
 	log      *slog.Logger
 	wake     chan struct{}
+	results  sync.Map // the last *result of each shard; readers use nothing else
 
-	updating wait.Mutex   // held to change trackers or any of its elements
-	mu       sync.RWMutex // guards trackers; the holder of updating is the only writer and reads without it
-	trackers map[trackerID]*tracker
+	updating  wait.Mutex          // guards summaries and its elements
+	summaries map[uint32]*summary // by shard
 }
 
 // NewService returns a Service that keeps its checkpoints in store. It does nothing until Run is called.
 func NewService(replicas *replica.Set, meta *graph.Metadata, store kv.Store, log *slog.Logger) *Service {
 	return &Service{
-		replicas: replicas,
-		meta:     meta,
-		store:    store,
-		log:      log,
-		wake:     make(chan struct{}, 1),
-		trackers: map[trackerID]*tracker{},
+		replicas:  replicas,
+		meta:      meta,
+		store:     store,
+		log:       log,
+		wake:      make(chan struct{}, 1),
+		summaries: map[uint32]*summary{},
 	}
-}
-
-// Read returns a local replica's part of a ranking. It does not wait for one that is being computed, so
-// that the caller can try another replica.
-func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
-	t, res, progress := s.recentResult(q.Shard, q.Key)
-	switch {
-	case res == nil:
-	case res.Since < q.Since:
-		t.wantedSince.Store(q.Since)
-	case res.backfilling:
-		progress = " is computing the derived counter"
-	case res.unranked > 0 && len(res.Entries) < q.Limit:
-		progress = fmt.Sprintf(" has %d of its %d slots left to scan", res.unranked, res.slots.Last-res.slots.First+1)
-	default:
-		return graph.Ranking{Entries: res.Entries[:min(q.Limit, len(res.Entries))], Since: res.Since}, nil
-	}
-
-	wait.Signal(s.wake)
-	return graph.Ranking{}, fmt.Errorf("shard %d%s: %w", q.Shard.Shard, progress, graph.ErrRankingNotReady)
-}
-
-// recentResult returns a tracker and its result, unless that is too old or is for other slots. progress then
-// describes the shard for an error message.
-func (s *Service) recentResult(shard graph.ShardDescriptor, key string) (t *tracker, res *result, progress string) {
-	s.mu.RLock()
-	t = s.trackers[trackerID{shard.Shard, key}]
-	s.mu.RUnlock()
-	if t != nil {
-		res = t.result.Load()
-	}
-
-	switch {
-	case res == nil || res.slots.First != shard.First || res.slots.Last != shard.Last:
-		return nil, nil, ""
-	case time.Since(res.asOf) > maxAge:
-		return nil, nil, fmt.Sprintf(" is more than %v behind", maxAge)
-	}
-	return t, res, ""
 }
 
 // Run updates the rankings and the totals until ctx ends. It uses at most half a core.
@@ -110,10 +58,7 @@ func (s *Service) Run(ctx context.Context) {
 		start := time.Now()
 		scanning := false
 		for _, r := range s.replicas.All() {
-			s.updating.Lock()
 			scanning = s.updateReplica(ctx, r, start.Add(scanBudget)) || scanning
-			scanning = s.updateTotals(ctx, r, start.Add(scanBudget)) || scanning
-			s.updating.Unlock()
 		}
 
 		if time.Since(saved) >= checkpointInterval {
@@ -140,175 +85,128 @@ func (s *Service) report(ctx context.Context, message string, err error) {
 	}
 }
 
-func (s *Service) put(id trackerID, t *tracker) *tracker {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if old := s.trackers[id]; old != nil {
-		t.saved = old.saved
+// summary returns the summary of a shard, which it creates if necessary, and keeps it from being forgotten.
+func (s *Service) summary(shard uint32) *summary {
+	sum := s.summaries[shard]
+	if sum == nil {
+		sum = &summary{trackers: map[string]*tracker{}, saved: map[string][]byte{}}
+		s.summaries[shard] = sum
 	}
-	t.lastSeen, s.trackers[id] = time.Now(), t
-	return t
+	sum.lastSeen = time.Now()
+	return sum
 }
 
-// tracker returns the tracker with the given key, which it creates if necessary, and keeps it from being forgotten.
-func (s *Service) tracker(shard uint32, key string) *tracker {
-	t := s.trackers[trackerID{shard, key}]
-	if t == nil {
-		t = s.put(trackerID{shard, key}, new(tracker))
-	}
-	t.lastSeen = time.Now()
-	return t
-}
-
-// updateReplica updates the rankings of one replica, and reports whether any of them waits for scans.
+// updateReplica publishes a new result for one replica, and reports whether it waits for scans.
 func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadline time.Time) (scanning bool) {
-	peeked := r.Views.Peek()
-	if peeked == nil || peeked.Schema == nil || len(peeked.Schema.Rankings()) == 0 {
+	s.updating.Lock()
+	defer s.updating.Unlock()
+
+	sum := s.summary(r.ID)
+	if !s.replicas.CanServeStale(r.ID) { // The replica may not have reached its checkpoint yet.
 		return false
 	}
 
-	for _, def := range peeked.Schema.Rankings() {
-		s.tracker(r.ID, def.Key)
-	}
-
-	if !s.replicas.CanServeStale(r.ID) || s.meta.CheckClock() != nil {
-		return false
+	// Only rankings and scans need a view without unwritten changes, which costs a write.
+	acquire := r.Views.Acquire
+	if len(sum.trackers) > 0 || !sum.totals.isComplete {
+		acquire = r.AcquireFlushed
 	}
 
 	now := time.Now()
 	_, age := r.Group().Leader()
-	v, err := r.AcquireForScan()
+	v, err := acquire()
 	if err != nil {
-		return false // The replica has stopped or is being restored.
+		return false // The replica has stopped.
 	}
 	defer v.Release()
 
-	for _, def := range v.Schema.Rankings() {
-		t := s.tracker(r.ID, def.Key)
-		onSplit := func(child uint32, moved *tracker) { s.put(trackerID{child, def.Key}, moved) }
-		src := viewSource{view: v, def: def}
-		res, err := s.update(ctx, t, src, s.meta.NowMicros(), onSplit, deadline)
-		if err == nil {
-			scanning = s.updateNextWindow(ctx, t, src, deadline) || scanning
-		}
-
-		if replaced := v.Validate(); replaced != nil {
-			t.index = index{} // The index may hold counts of incomplete data.
-			err = replaced
-		}
-		s.report(ctx, fmt.Sprintf("failed to compute ranking %s in shard %d", def.Name, r.ID), err)
-
-		if err == nil {
-			res.asOf = now.Add(-age)
-			res.backfilling = t.isBackfilling(v.Backfills.HasMetric(def.Vertex, def.Metric)) ||
-				v.Schema.IsIncomplete(def.Vertex, def.Metric)
-			scanning = scanning || res.unranked > 0
-			t.result.Store(res)
-		}
+	if v.Descriptor == nil || v.Restoring {
+		return false
 	}
 
+	res := &result{slots: *v.Descriptor, asOf: now.Add(-age), rankings: map[string]*rankingResult{}}
+	if err = s.advance(ctx, sum, v); err == nil {
+		scanning, err = s.compute(ctx, sum, v, res, deadline)
+	}
+	if !sum.failing { // A corrupt row fails every update until it is repaired.
+		s.report(ctx, fmt.Sprintf("failed to read the change log or the totals of shard %d", r.ID), err)
+	}
+	sum.failing = err != nil
+
+	if sum.validate(v) {
+		s.results.Store(r.ID, res)
+	}
 	return scanning
 }
 
-// updateNextWindow ranks the next window of a metric if that starts soon, and reports whether it waits for scans.
-func (s *Service) updateNextWindow(ctx context.Context, t *tracker, src viewSource, deadline time.Time) bool {
-	soon := s.meta.NowMicros() + windowLead.Microseconds()
-	if src.def.Periods == nil || src.def.Since(soon) <= t.Since {
-		return false
-	}
-	if t.next == nil {
-		t.next = t.fork()
-	}
-
-	// The new shard of a split forks its own tracker.
-	res, err := s.update(ctx, t.next, src, soon, func(uint32, *tracker) {}, deadline)
-	if err != nil {
-		t.next = nil // If the error lasts, it is reported once the window has advanced.
-		return false
-	}
-	return res.unranked > 0
+// advance brings a summary to the position of a view.
+func (s *Service) advance(ctx context.Context, sum *summary, v *view.View) error {
+	sum.resume(v)
+	sum.track(v, s.meta.NowMicros(), s.meta.CheckClock() == nil)
+	defer sum.validate(v)
+	return sum.follow(ctx, v, s.summary)
 }
 
-// update ranks the window that is current at the time now.
-func (s *Service) update(
-	ctx context.Context, t *tracker, from viewSource, now int64, onSplit splitFunc, deadline time.Time,
-) (_ *result, err error) {
-	v := from.view
-	if from.rows, err = v.Snapshot.NewIter(codec.DataSpan(v.Descriptor)); err != nil {
-		return nil, err
-	}
-	defer from.rows.Close()
-
-	src, err := t.advance(ctx, from, now, onSplit)
-	if err == nil {
-		err = t.tighten(ctx, src, deadline)
-	}
+// compute adds the rankings and the totals of an advanced summary to res, and reports whether they wait for scans. The
+// failure of a ranking affects nothing else, so it is only logged.
+func (s *Service) compute(
+	ctx context.Context, sum *summary, v *view.View, res *result, deadline time.Time,
+) (scanning bool, _ error) {
+	rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor)) // See viewSource.rows.
 	if err != nil {
-		return nil, err
+		return false, err
+	}
+	defer rows.Close()
+
+	var windows []*tracker
+	if v.Overlay == nil && s.meta.CheckClock() == nil {
+		windows = sum.windows()
 	}
 
-	// Every index gets a share of the budget, so that a new ranking cannot starve the others.
-	if share := time.Now().Add(scanBudget / time.Duration(len(s.trackers))); share.After(deadline) {
-		deadline = share
-	}
-
-	res := &result{Since: t.Since, slots: *v.Descriptor}
-	res.Entries, res.unranked, err = t.rank(ctx, src, deadline)
-	return res, err
-}
-
-func (s *Service) load() error {
-	s.updating.Lock()
-	defer s.updating.Unlock()
-
-	it, err := s.store.NewIter(codec.RankingCheckpointSpan())
-	if err != nil {
-		return err
-	}
-	defer it.Close()
-	for ok := it.First(); ok; ok = it.Next() {
-		row, err := it.Value()
-		if err != nil {
-			return err
+	for _, t := range windows {
+		def := t.src.def
+		ranking, err := t.update(ctx, rows, deadline, scanBudget/time.Duration(len(s.summaries)*len(windows)))
+		if t == sum.trackers[def.Key] { // The next window has no readers yet.
+			s.report(ctx, fmt.Sprintf("failed to compute ranking %s in shard %d", def.Name, v.Shard), err)
+			res.rankings[def.Key] = ranking
 		}
-		shard, key := codec.ParseRankingCheckpointKey(it.Key())
-		s.put(trackerID{shard, key}, restoreTracker(row))
-	}
-	return it.Error()
-}
-
-// save writes the checkpoints that have changed. It forgets the rankings and replicas that have been gone for
-// a while. It does not do so at once, because the replica of a new shard starts after its tracker.
-func (s *Service) save() error {
-	s.updating.Lock()
-	defer s.updating.Unlock()
-
-	b := s.store.NewBatch()
-	defer b.Close()
-
-	changed := false
-	for id, t := range s.trackers { // any order: the keys are distinct
-		key := codec.RankingCheckpointKey(id.shard, id.key)
-		if time.Since(t.lastSeen) > checkpointInterval/2 {
-			s.mu.Lock()
-			delete(s.trackers, id)
-			s.mu.Unlock()
-			if err := b.Delete(key); err != nil {
-				return err
-			}
-			changed = true
-		} else if row := t.checkpoint(); row != nil && !bytes.Equal(row, t.saved) {
-			if err := b.Set(key, row); err != nil {
-				return err
-			}
-			changed = true
-			t.saved = row
+		if err == nil && ranking.unscanned > 0 {
+			scanning = true
 		}
 	}
 
-	if !changed {
-		return nil
+	if res.totals, err = sum.totals.update(ctx, v, rows, deadline); err != nil {
+		return scanning, err
+	}
+	return scanning || sum.totals.wantsScans.Load(), nil
+}
+
+// AcquireTotals returns a view of a replica that has no unwritten changes, and the totals of that view. They are nil if
+// a slot is unknown. The caller must release the view.
+func (s *Service) AcquireTotals(ctx context.Context, r *replica.Replica) (*view.View, *graph.Totals, error) {
+	s.updating.Lock()
+	defer s.updating.Unlock()
+
+	v, err := r.AcquireForScan()
+	if err != nil {
+		return nil, nil, err
 	}
 
-	return b.Commit(kv.NoSync)
+	// After a restart, the replica may not have reached its checkpoint yet. Run reports the errors of advance.
+	sum := s.summary(r.ID)
+	if v.Descriptor != nil && v.Position >= sum.position && s.advance(ctx, sum, v) == nil {
+		if totals, unknown := sum.totals.sum(); unknown == 0 {
+			return v, &totals, nil
+		}
+	}
+	return v, nil, nil
+}
+
+// Recount discards the totals of a shard, so that all of its slots are scanned.
+func (s *Service) Recount(shard uint32) {
+	s.updating.Lock()
+	defer s.updating.Unlock()
+
+	clear(s.summary(shard).totals.slots)
+	s.results.Delete(shard)
 }

@@ -13,38 +13,38 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// viewSource is the source for a view that has no unwritten changes.
+// viewSource is the source for one window of a ranking. Each update gives it a new view.
 type viewSource struct {
 	view  *view.View
 	def   *graph.RankingDef
-	since int64
+	since int64 // the start of the window, or 0
 	// periods is the window of a ranking of a metric. It includes all periods that can have a value yet.
 	periods graph.PeriodRange
 	// rows covers the whole shard. All scans of an update share it, because most slots of a small shard are
 	// empty, and a new iterator would open the same table files for each of them.
 	rows kv.Iterator
 	// expiry observes each metric that is counted.
-	expiry *nextExpiry
+	expiry nextExpiry
 }
 
 // nextExpiry is the earliest time at which one of some metrics expires, or 0 for never.
 type nextExpiry int64
 
-func (e *nextExpiry) observe(c counter.Counter) {
-	if c.ExpireAt != 0 && !e.hasPassed(c.ExpireAt) {
-		*e = nextExpiry(c.ExpireAt)
+func (e *nextExpiry) observe(expireAt int64) {
+	if expireAt != 0 && expireAt != counter.Never && !e.hasPassed(expireAt) {
+		*e = nextExpiry(expireAt)
 	}
 }
 
 func (e *nextExpiry) hasPassed(now int64) bool { return *e != 0 && int64(*e) <= now }
 
 // omits reports whether a vertex is hidden or is being deleted. Its count is then 0, whatever its rows hold.
-func (s viewSource) omits(id uint64) (bool, error) {
+func (s *viewSource) omits(id uint64) (bool, error) {
 	mark, err := s.view.Mark(graph.Vertex{Type: s.def.Vertex, ID: id})
 	return mark.State.HidesEdges() || mark.State == graph.VertexDeleting, err
 }
 
-func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
+func (s *viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 	if omitted, err := s.omits(id); omitted || err != nil {
 		return graph.Score{}, err
 	}
@@ -63,7 +63,7 @@ func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 		if errors.Is(err, graph.ErrSumOverflowed) {
 			return overflowedScore, nil
 		}
-		s.expiry.observe(c)
+		s.expiry.observe(c.ExpireAt)
 		return graph.Score{Sum: c.Value}, err
 	}
 
@@ -84,7 +84,7 @@ func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 	return total, nil
 }
 
-func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (graph.Score, error) {
+func (s *viewSource) countList(l graph.ListKey, pages edgelist.Source) (graph.Score, error) {
 	if s.view.Load.Hides(l.Type) {
 		return graph.Score{}, nil
 	}
@@ -101,7 +101,7 @@ func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (graph.Sco
 	return graph.Score{Sum: score.Sum}, s.view.ListError(err, l)
 }
 
-func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64, graph.Score)) (rows int, err error) {
+func (s *viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64, graph.Score)) (rows int, err error) {
 	if s.def.Periods != nil {
 		return s.scanPeriods(ctx, slot, emit)
 	}
@@ -148,7 +148,7 @@ func scanRows(ctx context.Context, it kv.Iterator, span kv.Span, visit func() er
 }
 
 // scanPeriods is scan for a window of a metric. It visits only the rows of that window.
-func (s viewSource) scanPeriods(
+func (s *viewSource) scanPeriods(
 	ctx context.Context, slot graph.Slot, emit func(uint64, graph.Score),
 ) (rows int, err error) {
 	oldest := graph.CounterRef{Vertex: graph.Vertex{Type: s.def.Vertex}, Metric: s.def.Metric, Period: s.periods.Since}
@@ -184,7 +184,7 @@ func (s viewSource) scanPeriods(
 }
 
 // emitIfRanked calls emit unless the vertex is omitted, or its count cannot become positive without a change.
-func (s viewSource) emitIfRanked(id uint64, score graph.Score, emit func(uint64, graph.Score)) error {
+func (s *viewSource) emitIfRanked(id uint64, score graph.Score, emit func(uint64, graph.Score)) error {
 	if score.Sum+score.Penalty <= 0 {
 		return nil
 	}
@@ -197,7 +197,7 @@ func (s viewSource) emitIfRanked(id uint64, score graph.Score, emit func(uint64,
 }
 
 // countRow returns what the iterator's row adds to the count of its vertex.
-func (s viewSource) countRow(it kv.Iterator) (graph.Score, error) {
+func (s *viewSource) countRow(it kv.Iterator) (graph.Score, error) {
 	l, _, isList := codec.ParseListKey(it.Key())
 	isRankedList := isList && s.def.Counts(l)
 	hasRankedMetric := !isList && s.def.Metric != 0 && codec.IsCounterKey(it.Key())
@@ -217,7 +217,7 @@ func (s viewSource) countRow(it kv.Iterator) (graph.Score, error) {
 		if s.view.Schema.IsOverflowed(&metric, c.Value) {
 			return overflowedScore, nil
 		}
-		s.expiry.observe(c)
+		s.expiry.observe(c.ExpireAt)
 		return graph.Score{Sum: c.Value}, err
 	}
 

@@ -1,119 +1,149 @@
 package ranking
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/kv"
 )
 
-// totalsKey is the key of the tracker that holds a shard's totals. No ranking has it.
-const totalsKey = codec.TotalsKey
-
-// ReadTotals is like Read for the totals. The caller must not modify them.
-func (s *Service) ReadTotals(q graph.TotalsQuery) (graph.Totals, error) {
-	t, res, progress := s.recentResult(q.Shard, totalsKey)
-	switch {
-	case res == nil || res.schemaVersion < q.SchemaVersion:
-	case res.unranked > 0:
-		t.wantsScans.Store(true)
-		progress = fmt.Sprintf(" has %d slots left to scan", res.unranked)
-	case res.backfilling:
-		progress = " is computing a new derived counter"
-	default:
-		return res.totals, nil
-	}
-
-	wait.Signal(s.wake)
-	return nil, fmt.Errorf("shard %d%s: %w", q.Shard.Shard, progress, graph.ErrTotalsNotReady)
+// shardTotals holds the totals of each slot of a shard.
+type shardTotals struct {
+	first      graph.Slot
+	slots      []slotTotals
+	isComplete bool // the last update has left no slot unknown
+	// wantsScans is set while a reader waits. Many clusters never read their totals, so other scans do not hurry.
+	wantsScans atomic.Bool
+	backfill   backfillWatch
 }
 
-// AcquireTotals returns a view of a replica that has no unwritten changes, and the totals of that view. They are nil if
-// a slot is unknown. The caller must release the view.
-func (s *Service) AcquireTotals(ctx context.Context, r *replica.Replica) (*view.View, *graph.Totals, error) {
-	s.updating.Lock()
-	defer s.updating.Unlock()
+// slotTotals holds the totals of one slot. The zero value knows nothing about it.
+type slotTotals struct {
+	codec.SlotTotals
+	expiry nextExpiry // of the slot's metrics
+}
 
-	v, err := r.AcquireForScan()
-	if err != nil {
-		return nil, nil, err
-	}
-
-	// After a restart, the replica may not have reached its checkpoint yet. Run reports the errors of advance.
-	t := &s.tracker(r.ID, totalsKey).totals
-	if v.Descriptor != nil && v.Position >= t.Position && t.advance(ctx, v, s.adoptTotals) == nil {
-		if totals, unknown := t.sum(); unknown == 0 {
-			return v, &totals, nil
+// forgetExpired makes the slots unknown in which a metric has expired by the given time.
+func (t *shardTotals) forgetExpired(now int64) {
+	for i := range t.slots {
+		if t.slots[i].expiry.hasPassed(now) {
+			t.slots[i] = slotTotals{}
 		}
 	}
-	return v, nil, nil
 }
 
-// Recount discards the totals of a shard, so that all of its slots are scanned.
-func (s *Service) Recount(shard uint32) {
-	s.updating.Lock()
-	defer s.updating.Unlock()
+// apply updates the totals with one record. It runs for every change on every replica, so it must stay cheap.
+func (t *shardTotals) apply(rec *codec.Record) {
+	if rec.List.Dir != graph.Out || rec.List.Vertex.Type == 0 {
+		return // The record is for an inverse edge, a free-form counter or another kind of row.
+	}
+	i := int(graph.SlotOf(rec.List.Vertex) - t.first)
+	if i >= len(t.slots) || !t.slots[i].Known {
+		return
+	}
 
-	t := s.tracker(shard, totalsKey)
-	clear(t.totals.Slots)
-	t.result.Store(nil)
+	s := &t.slots[i]
+	switch rec.Kind {
+	case codec.RecAdd:
+		s.Totals.Replace(graph.EdgeTotal(rec.List.Type), 0, 1)
+	case codec.RecDelete:
+		s.Totals.Replace(graph.EdgeTotal(rec.List.Type), 1, 0)
+	case codec.RecCounter: // Delta may have wrapped around, but the former value is still exact.
+		s.Totals.Replace(graph.MetricTotal(rec.List.Vertex.Type, rec.Metric), rec.Value-rec.Delta, rec.Value)
+		switch before, after := rec.Overflowed(); {
+		case after && !before:
+			s.Totals.CountOverflowed(rec.List.Vertex.Type, rec.Metric, 1)
+		case before && !after:
+			s.Totals.CountOverflowed(rec.List.Vertex.Type, rec.Metric, -1)
+		}
+		s.expiry.observe(rec.ExpireAt)
+	case codec.RecSync, codec.RecRepaired:
+		*s = slotTotals{}
+	}
 }
 
-func (s *Service) adoptTotals(shard uint32, c codec.TotalsCheckpoint) {
-	s.tracker(shard, totalsKey).totals = slotTotals{TotalsCheckpoint: c}
+// sum returns the totals of all known slots, and the number of unknown ones.
+func (t *shardTotals) sum() (totals graph.Totals, unknown int) {
+	for _, s := range t.slots {
+		totals.Add(s.Totals)
+		if !s.Known {
+			unknown++
+		}
+	}
+	return totals, unknown
 }
 
-// updateTotals updates the totals of one replica, and reports whether a reader waits for more scans. Many clusters
-// never read their totals, so other scans leave the usual pause between updates.
-func (s *Service) updateTotals(ctx context.Context, r *replica.Replica, deadline time.Time) (scanning bool) {
-	t := s.tracker(r.ID, totalsKey)
-	if !s.replicas.CanServeStale(r.ID) { // The replica may not have reached its checkpoint yet.
-		return false
+// update returns the totals of a view, which must be at their position. Unless the view has unwritten changes, it first
+// scans unknown slots until the deadline, and at least one.
+func (t *shardTotals) update(
+	ctx context.Context, v *view.View, it kv.Iterator, deadline time.Time,
+) (*totalsResult, error) {
+	for i := range t.slots {
+		if t.slots[i].Known || v.Overlay != nil {
+			continue
+		}
+
+		scanned, err := scanTotals(ctx, v, it, t.first+graph.Slot(i))
+		if err := cmp.Or(v.Validate(), err); err != nil {
+			return nil, err
+		}
+		t.slots[i] = scanned
+
+		if time.Now().After(deadline) {
+			break
+		}
 	}
 
-	// Only a scan needs a view without unwritten changes, which costs a write.
-	acquire := r.Views.Acquire
-	if last := t.result.Load(); last == nil || last.unranked > 0 {
-		acquire = r.AcquireFlushed
-	}
-
-	now := time.Now()
-	_, age := r.Group().Leader()
-	v, err := acquire()
-	if err != nil {
-		return false // The replica has stopped.
-	}
-	defer v.Release()
-
-	if v.Descriptor == nil || v.Restoring {
-		return false
-	}
-
-	err = t.totals.advance(ctx, v, s.adoptTotals)
-	if err == nil && v.Overlay == nil {
-		err = t.totals.scan(ctx, v, deadline)
-	}
-	if !t.failing { // A corrupt row fails every update until it is repaired.
-		s.report(ctx, fmt.Sprintf("failed to compute the totals of shard %d", r.ID), err)
-	}
-	if t.failing = err != nil; t.failing {
-		t.result.Store(nil)
-		return false
-	}
-
-	res := &result{slots: *v.Descriptor, asOf: now.Add(-age)}
-	res.totals, res.unranked = t.totals.sum()
-	res.schemaVersion = v.Schema.Version
-	res.backfilling = t.isBackfilling(len(v.Backfills) > 0) || len(v.Schema.IncompleteCounters()) > 0
-	t.result.Store(res)
-
-	if res.unranked == 0 {
+	res := &totalsResult{schemaVersion: v.Schema.Version, wantsScans: &t.wantsScans}
+	res.sums, res.unknown = t.sum()
+	res.backfilling = t.backfill.observe(len(v.Backfills) > 0) || len(v.Schema.IncompleteCounters()) > 0
+	if t.isComplete = res.unknown == 0; t.isComplete {
 		t.wantsScans.Store(false)
 	}
-	return t.wantsScans.Load()
+	return res, nil
+}
+
+func scanTotals(ctx context.Context, v *view.View, it kv.Iterator, slot graph.Slot) (slotTotals, error) {
+	s := slotTotals{Known: true}
+	add := func() error { return s.addRow(v, it) }
+	for _, def := range v.Schema.VertexTypes() {
+		if err := scanRows(ctx, it, codec.VertexTypeSpan(slot, def.ID), add); err != nil {
+			return slotTotals{}, err
+		}
+	}
+	return s, nil
+}
+
+// addRow adds the iterator's row to the totals, if it is a row of metrics or the head of a visible Out list.
+func (s *slotTotals) addRow(v *view.View, it kv.Iterator) error {
+	l, _, isList := codec.ParseListKey(it.Key())
+	isCounted := isList && l.Dir == graph.Out && !v.Load.Hides(l.Type)
+	owner, hasMetrics := codec.ParseMetricsKey(it.Key())
+	if !isCounted && !hasMetrics {
+		return nil
+	}
+
+	value, err := it.Value()
+	if err != nil {
+		return err
+	}
+	if hasMetrics {
+		validUntil, err := codec.AddMetrics(&s.Totals, v.Schema, owner.Type, value, v.Now)
+		s.expiry.observe(validUntil)
+		return err
+	}
+
+	count, err := edgelist.DecodeCount(value)
+	if err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	s.Totals.Replace(graph.EdgeTotal(l.Type), 0, int64(count))
+	return nil
 }

@@ -8,267 +8,181 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/clock"
 )
 
-// maxClockSkew is how far another node may advance a window beyond this node's cluster time. A window
-// that is further ahead is computed again, because the clock has been set back.
-const maxClockSkew = clock.MaxCorrection
+const (
+	// maxClockSkew is how far another node may advance a window beyond this node's cluster time. A window
+	// that is further ahead is computed again, because the clock has been set back.
+	maxClockSkew = clock.MaxCorrection
 
-// A tracker keeps the index of one ranking, or the totals, up to date with one shard. Readers use only its atomic
-// fields.
+	// windowLead is how long before its start the next window of a metric is ranked.
+	windowLead = 15 * time.Minute
+)
+
+// A tracker keeps the index of one ranking valid for its window.
 type tracker struct {
-	result      atomic.Pointer[result]
-	wantedSince atomic.Int64 // the window start that a reader waits for
-	wantsScans  atomic.Bool  // a reader waits for the totals of unknown slots
-
 	index
-	codec.RankingPosition
-	expiry   nextExpiry // of the metrics that index has counted
-	next     *tracker   // ranks the next window of a metric, or is nil
-	totals   slotTotals // used instead of index if the key is totalsKey
-	failing  bool       // the last update of totals has failed
-	backfill time.Time  // when an update last saw the backfill of a counter that the result includes
-	lastSeen time.Time  // when the node last had the replica and the ranking
-	saved    []byte     // the stored checkpoint
+	src         viewSource
+	wantedSince atomic.Int64 // the window start that a reader waits for
+	next        *tracker     // ranks the next window of a metric, or is nil
+	backfill    backfillWatch
 }
 
-// result is the outcome of one update.
-type result struct {
-	graph.Ranking
-	slots    graph.ShardDescriptor
-	unranked int       // number of slots that must be scanned before the ranking is complete
-	asOf     time.Time // the result includes all writes that were acknowledged before this time
-
-	backfilling bool // the result may include a derived counter that is incomplete
-
-	// These fields replace Ranking if the key is totalsKey.
-	totals        graph.Totals
-	schemaVersion uint64
-}
-
-// splitFunc receives the tracker for the slots that a split has moved to a new shard.
-type splitFunc func(child uint32, t *tracker)
-
-// isBackfilling records whether a backfill is running, and reports whether one has run within maxAge. The results of
-// other shards may be that old, and so may lack what the backfill has sent to them.
-func (t *tracker) isBackfilling(running bool) bool {
-	if running {
-		t.backfill = time.Now()
-	}
-	return time.Since(t.backfill) < maxAge
-}
-
-// fork returns a tracker that starts with a copy of the bounds.
-func (t *tracker) fork() *tracker {
-	forked := &tracker{first: t.first, slots: slices.Clone(t.slots), RankingPosition: t.RankingPosition}
+// fork returns a tracker that starts with a copy of the bounds, without those of the first n slots.
+func (t *tracker) fork(n int) *tracker {
+	forked := &tracker{first: t.first + graph.Slot(n), slots: slices.Clone(t.slots[n:]), src: t.src}
 	for i := range forked.slots {
-		forked.slots[i].entries = slices.Clone(t.slots[i].entries)
+		forked.slots[i].entries = slices.Clone(forked.slots[i].entries)
 	}
 	return forked
 }
 
-// advance makes the bounds valid for the view and the current window. now is the cluster time. It
-// returns src with the start of that window.
-func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSplit splitFunc) (source, error) {
-	v := src.view
-	def := src.def
-	own := v.Descriptor
+// moveWindow advances the window to the cluster time now, and starts to rank the next one if that begins soon.
+func (t *tracker) moveWindow(def *graph.RankingDef, now int64) {
 	latest := def.Since(now + maxClockSkew.Microseconds())
-	size := int(own.Last-own.First) + 1
-	if t.first != own.First || len(t.slots) < size || t.Position > v.Position || t.Since > latest {
-		t.index = index{first: own.First, slots: make([]slot, size)}
-		t.RankingPosition = codec.RankingPosition{Position: v.Position}
-		t.next = nil
+	if t.src.since > latest {
+		t.index = index{first: t.first, slots: make([]slot, len(t.slots))}
+		t.src.since = 0
 	}
 
-	since := max(t.Since, def.Since(now), min(t.wantedSince.Swap(0), latest))
-	if since != t.Since {
-		if t.next != nil && t.next.Since == since && t.next.Position == t.Position {
-			t.index = t.next.index
-		} else {
-			t.timePassed()
-		}
-		t.next = nil
+	since := max(t.src.since, def.Since(now), min(t.wantedSince.Swap(0), latest))
+	if t.next != nil && t.next.src.since == since {
+		t.index = t.next.index
+	} else if since != t.src.since {
+		t.timePassed()
 	}
-	t.Since = since
+	t.src.since = since
 
-	if t.expiry.hasPassed(v.Now) {
-		t.expiry = 0
+	switch next := def.Since(now + windowLead.Microseconds()); {
+	case def.Periods == nil || next <= since:
+		t.next = nil
+	case t.next == nil || t.next.src.since != next:
+		t.next = t.fork(0)
+		t.next.src.since = next
+		t.next.timePassed()
+	}
+}
+
+// use makes the tracker read a view at the cluster time now. It reports false if the view lacks a part of the window.
+// The log is then far ahead of the cluster time, which the node's status reports.
+func (t *tracker) use(v *view.View, def *graph.RankingDef, now int64) bool {
+	t.src.view = v
+	t.src.def = def
+	if t.src.expiry.hasPassed(v.Now) {
+		t.src.expiry = 0
 		t.timePassed()
 	}
 
-	src.since = since
-	src.expiry = &t.expiry
-	if ps := def.Periods; ps != nil {
-		src.periods = graph.PeriodRange{Since: ps.PeriodOf(since), Until: ps.Stored(max(now, v.Now)).Until}
-		if !ps.Keeps(src.periods.Since, v.Now) {
-			return nil, graph.ErrReplicaBehind // The log is far ahead of the cluster time, which status reports.
-		}
+	ps := def.Periods
+	if ps == nil {
+		return true
 	}
-
-	if t.Position < v.ChangesTrimmed { // The log was trimmed, or a bulk load or a recovery has left a gap.
-		for i := range size {
-			if v.Publisher().LastChange(t.first+graph.Slot(i)) > t.Position {
-				t.slots[i] = slot{}
-			}
-		}
-		t.Position = v.Position
-		t.slots = t.slots[:size]
-		t.sorted = false
+	if t.next != nil {
+		t.next.use(v, def, now+windowLead.Microseconds()) // It starts later, so it cannot fail alone.
 	}
-
-	for t.Position < v.Position {
-		rows, through, err := v.ChangeRows(ctx, t.Position)
-		if err != nil {
-			return nil, err
-		}
-
-		for _, row := range rows {
-			err := codec.ForEachChangeOrMark(row, t.Position,
-				func(c *graph.Change) error { return t.apply(src, c, onSplit) },
-				func(v graph.Vertex) error { return t.recount(src, v) })
-			if err != nil {
-				return nil, err // Applying these changes again only loosens the bounds.
-			}
-		}
-		t.Position = through
-	}
-
-	return src, nil
+	t.src.periods = graph.PeriodRange{Since: ps.PeriodOf(t.src.since), Until: ps.Stored(max(now, v.Now)).Until}
+	return ps.Keeps(t.src.periods.Since, v.Now)
 }
 
-func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) error {
-	var newBound func(int64) int64
-	switch def := src.def; {
-	case c.Kind == graph.SlotsMoved:
-		if n := int(c.Slot) - int(t.first); n < len(t.slots) {
-			child := &tracker{first: c.Slot, slots: slices.Clone(t.slots[n:]), expiry: t.expiry}
-			child.RankingPosition = t.RankingPosition
-			child.Position = c.Position
-			t.slots = slices.Clone(t.slots[:n])
-			t.sorted = false
-			onSplit(c.Child, child)
-		}
-		return nil
-	case c.Withheld && c.Value == graph.Overflowed && def.RanksMetricOf(&c.Counter):
-		newBound = func(int64) int64 { return overflowedScore.Sum }
-	case c.Kind == graph.CounterChanged && def.RanksMetricOf(&c.Counter) && def.Periods == nil:
-		newBound = func(int64) int64 { return c.Value }
-	case c.Kind == graph.PeriodChanged && def.RanksMetricOf(&c.Counter) && def.Periods != nil:
-		if c.Counter.Period < src.periods.Since {
-			return nil
-		}
-		newBound = func(n int64) int64 { return saturatingAdd(max(n, 0), periodGain(c)) }
-	case !def.Counts(c.List):
-		return nil
-	default:
-		gain := maxGain(def, c, t.Since)
-		newBound = func(n int64) int64 { return max(n, 0) + gain } // A repair can empty a list with a negative sum.
+// update ranks the window. It scans until the deadline, or for its share of time if that is longer, so that a new
+// ranking cannot starve the others.
+func (t *tracker) update(
+	ctx context.Context, rows kv.Iterator, deadline time.Time, share time.Duration,
+) (_ *rankingResult, err error) {
+	t.src.rows = rows
+	if err := t.tighten(ctx, &t.src, deadline); err != nil {
+		return nil, err
+	}
+	if time.Until(deadline) < share {
+		deadline = time.Now().Add(share)
 	}
 
-	if !src.view.Descriptor.Owns(c.Slot) { // A later split has moved the slot.
-		return t.changed(nil, c.Slot, c.List.Vertex.ID, newBound)
+	res := &rankingResult{Since: t.src.since, wantedSince: &t.wantedSince}
+	if res.Entries, res.unscanned, err = t.rank(ctx, &t.src, deadline); err != nil {
+		return nil, err
 	}
-	return t.changed(src, c.Slot, c.List.Vertex.ID, newBound)
+
+	v, def := t.src.view, t.src.def
+	res.backfilling = t.backfill.observe(v.Backfills.HasMetric(def.Vertex, def.Metric)) ||
+		v.Schema.IsIncomplete(def.Vertex, def.Metric)
+	return res, nil
+}
+
+// apply keeps the bounds valid after a record of the change log.
+func (t *tracker) apply(rec *codec.Record) {
+	def := t.src.def
+	v := rec.List.Vertex
+
+	switch rec.Kind {
+	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecSync, codec.RecRepaired:
+		if def.Counts(rec.List) {
+			gain := maxGain(def, rec, t.src.since)
+			// A repair can empty a list with a negative sum.
+			t.setBound(v, func(n int64) int64 { return max(n, 0) + gain })
+		}
+
+	case codec.RecCounter, codec.RecPeriod:
+		switch _, isOverflowed := rec.Overflowed(); {
+		case v.Type != def.Vertex || rec.Metric != def.Metric:
+		case rec.Value == graph.Overflowed && (isOverflowed || rec.Incomplete):
+			t.setBound(v, func(int64) int64 { return overflowedScore.Sum })
+		case rec.Kind == codec.RecCounter && def.Periods == nil:
+			t.setBound(v, func(int64) int64 { return rec.Value })
+		case rec.Kind == codec.RecPeriod && def.Periods != nil && rec.Period >= t.src.periods.Since:
+			t.setBound(v, func(n int64) int64 { return saturatingAdd(max(n, 0), periodGain(rec)) })
+		}
+
+	case codec.RecState:
+		if marked, isMark := codec.ParseMarkKey([]byte(rec.Key)); isMark && marked.Type == def.Vertex {
+			t.recount(marked)
+		}
+	}
+}
+
+// setBound calls index.changed. If a count fails, it leaves the slot to a scan, which reports the error.
+func (t *tracker) setBound(v graph.Vertex, newBound func(int64) int64) {
+	at := graph.SlotOf(v)
+	var src source
+	if t.src.view.Descriptor.Owns(at) { // Otherwise a later split has moved the slot.
+		src = &t.src
+	}
+
+	if t.changed(src, at, v.ID, newBound) != nil {
+		t.forget(at)
+	}
 }
 
 // recount replaces the bound of a vertex that may have been hidden or unhidden. The view is newer than the rest
 // of the log, so the remaining changes can only loosen that bound.
-func (t *tracker) recount(src viewSource, v graph.Vertex) error {
-	if v.Type != src.def.Vertex {
-		return nil
-	}
-
+func (t *tracker) recount(v graph.Vertex) {
 	at := graph.SlotOf(v)
-	if !src.view.Descriptor.Owns(at) { // A later split has moved the slot, so the new shard must scan it.
-		if i := int(at) - int(t.first); i >= 0 && i < len(t.slots) {
-			t.slots[i] = slot{}
+	if t.src.view.Descriptor.Owns(at) {
+		if score, err := t.src.count(v.ID, false); err == nil {
+			t.setBound(v, func(int64) int64 { return score.Sum + score.Penalty })
+			return
 		}
-		return nil
 	}
-
-	score, err := src.count(v.ID, false)
-	if err != nil {
-		return err
-	}
-	return t.changed(src, at, v.ID, func(int64) int64 { return score.Sum + score.Penalty })
+	t.forget(at) // The count has failed, or a later split has moved the slot.
 }
 
 // maxGain returns the most that a change of an edge adds to the count of its vertex, in the window that starts at
 // since and in all later ones.
-func maxGain(def *graph.RankingDef, c *graph.Change, since int64) (gain int64) {
+func maxGain(def *graph.RankingDef, rec *codec.Record, since int64) (gain int64) {
 	lowest, highest := def.Weights.Bounds()
-	if c.Kind != graph.EdgeAdded {
+	if rec.Kind != codec.RecAdd {
 		gain = -lowest // The former edge no longer counts.
 	}
 
-	tooOld := def.Window != 0 && c.Edge.Time < since
+	isAbsent := rec.Kind == codec.RecSync && rec.Bits != codec.SyncVisible
+	tooOld := def.Window != 0 && rec.Time < since
 	switch {
-	case c.Kind == graph.EdgeDeleted || tooOld:
+	case rec.Kind == codec.RecDelete || isAbsent || tooOld:
 		return gain
-	case c.Kind == graph.ListRepaired: // The change has no labels.
+	case rec.Kind == codec.RecRepaired: // The record has no labels.
 		return gain + highest
 	}
-	return gain + max(def.Weights.Of(c.Edge.Props), 0)
-}
-
-// checkpoint returns the state to save, or nil if the index is not sorted. It names only the vertices of
-// the result, so the ID of a deleted vertex disappears from it. It saves the peaks, because the window can
-// advance before they are used.
-func (t *tracker) checkpoint() []byte {
-	if t.totals.Slots != nil {
-		return t.totals.checkpoint().Encode()
-	}
-	if !t.sorted {
-		return nil
-	}
-
-	c := codec.RankingCheckpoint{RankingPosition: t.RankingPosition, First: t.first}
-	for _, s := range t.slots {
-		saved := codec.RankingSlot{Known: s.known}
-		rest := s.restPeak
-		for _, e := range s.entries {
-			if e.Count > 0 && e.Compare(t.cutoff) <= 0 {
-				saved.Entries = append(saved.Entries, e.peak())
-			} else if e.peak().Compare(rest) < 0 {
-				rest = e.peak()
-			}
-		}
-
-		saved.Rest.Count = rest.Count
-		if rest.Count == t.cutoff.Count && rest.ID >= t.cutoff.ID {
-			saved.Rest = t.cutoff
-		}
-		c.Slots = append(c.Slots, saved)
-	}
-
-	return c.Encode()
-}
-
-// restoreTracker returns the tracker that a checkpoint describes. It ignores a malformed checkpoint,
-// because the index can be computed again.
-func restoreTracker(row []byte) *tracker {
-	t := &tracker{saved: slices.Clone(row)}
-	if c, err := codec.DecodeTotalsCheckpoint(row); err == nil {
-		t.totals = slotTotals{TotalsCheckpoint: c}
-	}
-	if c, err := codec.DecodeRankingCheckpoint(row); err == nil {
-		t.RankingPosition = c.RankingPosition
-		t.first = c.First
-		for _, saved := range c.Slots {
-			s := slot{
-				known:    saved.Known,
-				rest:     saved.Rest,
-				restPeak: saved.Rest,
-				inflated: saved.Rest.Count > 0,
-				ranked:   len(saved.Entries),
-			}
-			for _, v := range saved.Entries {
-				s.entries = append(s.entries, entry{RankedVertex: v})
-			}
-			t.slots = append(t.slots, s)
-		}
-	}
-	return t
+	return gain + max(def.Weights.Of(rec.Props), 0)
 }

@@ -9,9 +9,36 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/kvtest"
 )
+
+func newSummary() *summary {
+	return &summary{trackers: map[string]*tracker{}, saved: map[string][]byte{}}
+}
+
+// rankAt updates the first ranking of a view at the time now, and scans for at most limit.
+func rankAt(
+	t *testing.T, sum *summary, v *view.View, now int64, limit time.Duration,
+) (top []graph.RankedVertex, unscanned int) {
+	t.Helper()
+	sum.resume(v)
+	sum.track(v, now, true)
+	graphtest.Must(t, sum.follow(t.Context(), v, nil))
+
+	rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
+	graphtest.Must(t, err)
+	defer rows.Close()
+
+	var results []*rankingResult
+	for _, tr := range sum.windows() {
+		res, err := tr.update(t.Context(), rows, time.Now().Add(limit), 0)
+		graphtest.Must(t, err)
+		results = append(results, res)
+	}
+	return results[0].Entries, results[0].unscanned
+}
 
 // The note has no edges, so only the records of its jobs show that it has changed.
 func TestTrackerNoticesHiddenVertex(t *testing.T) {
@@ -33,22 +60,16 @@ rankings: [{name: viewed, metric: views}]`))
 			graphtest.MustApply(t, m, 1, codec.SetRetention{Bounds: graph.Retention{Entries: 1}}.Encode())
 		}
 
-		tr := new(tracker)
+		sum := newSummary()
 		wantRanking := func(want string) {
 			t.Helper()
 			v := m.Views().Peek()
-			if trimmed := tr.Position < v.ChangesTrimmed; trimmed != trim {
+			if trimmed := sum.position < v.ChangesTrimmed; trimmed != trim {
 				t.Fatalf("the log has a gap: %t, want %t", trimmed, trim)
 			}
 
-			rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
-			graphtest.Must(t, err)
-			defer rows.Close()
-			src, err := tr.advance(t.Context(), viewSource{view: v, def: def, rows: rows}, 1, nil)
-			graphtest.Must(t, err)
-			got, _, err := tr.rank(t.Context(), src, time.Now().Add(time.Hour))
-			if err != nil || fmt.Sprint(got) != want {
-				t.Fatalf("with trim = %t: got %v and the error %v, want %s", trim, got, err, want)
+			if got, _ := rankAt(t, sum, v, 1, time.Hour); fmt.Sprint(got) != want {
+				t.Fatalf("with trim = %t: got %v, want %s", trim, got, want)
 			}
 		}
 		// Changes to another slot push the earlier records out of a short log.
@@ -83,43 +104,33 @@ rankings: [{name: viewed, metric: views, window: 1d}]`))
 
 	day := (24 * time.Hour).Microseconds()
 	today := 20_000 * day
-	view := func(id uint64, views, at int64) {
+	addViews := func(id uint64, views, at int64) {
 		c := graph.CounterRef{Vertex: graph.Vertex{Type: def.Vertex, ID: id}, Metric: def.Metric}
 		edit := graph.CounterEdit{Counter: c, Kind: counter.Add, Value: views, Time: at}
 		graphtest.MustApply(t, m, today, graphtest.EditCommand("", edit))
 	}
-	rank := func(tr *tracker, now int64, limit time.Duration) (top []graph.RankedVertex, unscanned int) {
-		v := m.Views().Peek()
-		rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
-		graphtest.Must(t, err)
-		defer rows.Close()
-
-		src, err := tr.advance(t.Context(), viewSource{view: v, def: def, rows: rows}, now, nil)
-		graphtest.Must(t, err)
-		top, unscanned, err = tr.rank(t.Context(), src, time.Now().Add(limit))
-		graphtest.Must(t, err)
-		return top, unscanned
+	rank := func(sum *summary, now int64, limit time.Duration) (top []graph.RankedVertex, unscanned int) {
+		return rankAt(t, sum, m.Views().Peek(), now, limit)
 	}
 
 	// Yesterday's notes fill three slots, so those slots do not track the notes with few views.
 	var notes []uint64
 	for id := uint64(0); len(notes) < 6*graph.MaxRankingSize; id++ {
 		if graph.SlotOf(graph.Vertex{Type: def.Vertex, ID: id}) < 3 {
-			view(id, 100+int64(id%50), today-day)
+			addViews(id, 100+int64(id%50), today-day)
 			notes = append(notes, id)
 		}
 	}
 
-	prepared := new(tracker)
+	prepared, unprepared := newSummary(), newSummary()
 	rank(prepared, today, time.Hour)
-	unprepared := prepared.fork()
-	prepared.next = prepared.fork()
-	rank(prepared.next, today+day, time.Hour)
+	rank(unprepared, today, time.Hour)
 
-	view(notes[0], 7, today)
-	rank(prepared, today, time.Hour)
-	rank(prepared.next, today+day, time.Hour)
-	view(notes[1], 8, today)
+	shortlyBefore := today + day - windowLead.Microseconds()/2
+	rank(prepared, shortlyBefore, time.Hour)
+	addViews(notes[0], 7, today)
+	rank(prepared, shortlyBefore, time.Hour)
+	addViews(notes[1], 8, today)
 
 	want := []graph.RankedVertex{{ID: notes[1], Count: 8}, {ID: notes[0], Count: 7}}
 	if got, unscanned := rank(prepared, today+day, 0); unscanned != 0 || !slices.Equal(got, want) {

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 )
 
 // A windowSum adds up the periods of one vertex. Each of them can have any value, so it must not wrap around.
@@ -44,15 +45,15 @@ func (w windowSum) score() graph.Score {
 	return graph.Score{Sum: sum, Penalty: w.peak - sum}
 }
 
-// periodGain returns how much a change has raised a period, up to math.MaxInt64.
-func periodGain(c *graph.Change) int64 {
-	switch before := c.Value - c.Delta; { // Delta may have wrapped around, but the former value is still exact.
-	case c.Value <= before:
+// periodGain returns how much a record has raised a period, up to math.MaxInt64.
+func periodGain(rec *codec.Record) int64 {
+	switch before := rec.Value - rec.Delta; { // Delta may have wrapped around, but the former value is still exact.
+	case rec.Value <= before:
 		return 0
-	case c.Delta < 0:
+	case rec.Delta < 0:
 		return math.MaxInt64
 	}
-	return c.Delta
+	return rec.Delta
 }
 
 // saturatingAdd returns n + gain, up to math.MaxInt64.

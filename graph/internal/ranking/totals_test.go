@@ -8,11 +8,10 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
-func knownTotals() *slotTotals {
-	t := new(slotTotals)
-	t.Slots = make([]codec.SlotTotals, graph.NumSlots)
-	for i := range t.Slots {
-		t.Slots[i].Known = true
+func knownTotals() *shardTotals {
+	t := &shardTotals{slots: make([]slotTotals, graph.NumSlots)}
+	for i := range t.slots {
+		t.slots[i].Known = true
 	}
 	return t
 }
