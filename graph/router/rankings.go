@@ -48,8 +48,11 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 
 	since := def.Since(r.meta.NowMicros())
 	for retries := newRetrier(r.cfg.Timeout); ; {
-		parts, err := readShards(ctx, r, def,
+		parts, err := readShards(ctx, r,
 			func(ctx context.Context, s Service, shard graph.ShardDescriptor) (graph.Ranking, error) {
+				if !r.meta.Schema().HasRanking(def) { // No shard would ever be ready.
+					return graph.Ranking{}, graph.ErrSchemaChanged
+				}
 				return s.ShardRanking(ctx, graph.RankingQuery{Key: def.Key, Shard: shard, Since: since, Limit: limit})
 			})
 		if !r.meta.Schema().HasRanking(def) {
@@ -92,26 +95,21 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 	}
 }
 
-// readShards reads every shard's part of the ranking def, or of the totals if def is nil. It starts over if a shard
-// has split.
+// readShards reads every shard's part of a result. It starts over if a shard has split.
 func readShards[T any](
-	ctx context.Context, r *Router, def *graph.RankingDef,
-	read func(context.Context, Service, graph.ShardDescriptor) (T, error),
+	ctx context.Context, r *Router, read func(context.Context, Service, graph.ShardDescriptor) (T, error),
 ) ([]T, error) {
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		owners := r.meta.Owners()
 		parts := make([]T, len(owners))
 		var reads errgroup.Group
 		for i, shard := range owners {
-			isObsolete := func() bool {
-				isDropped := def != nil && !r.meta.Schema().HasRanking(def)
-				return isDropped || !slices.Contains(r.meta.Owners(), shard)
-			}
+			hasSplit := func() bool { return !slices.Contains(r.meta.Owners(), shard) }
 			readPart := func(ctx context.Context, s Service) (err error) {
 				parts[i], err = read(ctx, s, shard)
 				return err
 			}
-			reads.Go(func() error { return r.readShard(ctx, shard.Shard, kindLocalRead, isObsolete, readPart) })
+			reads.Go(func() error { return r.readShard(ctx, shard.Shard, kindLocalRead, hasSplit, readPart) })
 		}
 
 		if err := reads.Wait(); err == nil || slices.Equal(owners, r.meta.Owners()) || !retries.next(ctx) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,5 +47,37 @@ func TestRankingUsesAnyReplicaThatIsReady(t *testing.T) {
 	}
 	if got, err := read(time.Millisecond, "leader"); !errors.Is(err, graph.ErrRankingNotReady) {
 		t.Errorf("got %v and error %v, want ErrRankingNotReady", got.Entries, err)
+	}
+}
+
+// droppingNode drops all rankings from its schema when it is asked for one.
+type droppingNode struct {
+	rankingNode
+	next  *graph.Schema
+	reads *atomic.Int64
+}
+
+func (n droppingNode) ShardRanking(context.Context, graph.RankingQuery) (graph.Ranking, error) {
+	n.reads.Add(1)
+	n.meta.ObserveSchema(n.next)
+	return graph.Ranking{}, graph.ErrRankingNotReady
+}
+
+func TestRankingDoesNotWaitOnceItIsDropped(t *testing.T) {
+	schema, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML() + "rankings: [{name: a, count: like}]"))
+	graphtest.Must(t, err)
+	next, err := schema.Successor(graph.DefaultSchema())
+	graphtest.Must(t, err)
+	meta := graph.NewMetadata(graph.InitialOwners(1), graphtest.PageKey, time.Now)
+	meta.ObserveSchema(schema)
+
+	var reads atomic.Int64
+	r := router.New(router.Config{
+		Local: droppingNode{rankingNode{gateway{meta: meta}, 0}, next, &reads}, Self: "leader", Timeout: time.Second,
+		Replicas: func(uint32) []string { return []string{"leader"} },
+	})
+	_, err = r.Ranking(t.Context(), schema.Rankings()[0], 2)
+	if !errors.Is(err, graph.ErrSchemaChanged) || reads.Load() != 1 {
+		t.Errorf("got the error %v after %d reads, want ErrSchemaChanged after one", err, reads.Load())
 	}
 }

@@ -21,7 +21,7 @@ func (r *Router) Totals(ctx context.Context, schema *graph.Schema) (graph.Totals
 	}
 
 	merged := &cachedTotals{schema: schema, requested: time.Now()}
-	parts, err := readShards(ctx, r, nil,
+	parts, err := readShards(ctx, r,
 		func(ctx context.Context, s Service, shard graph.ShardDescriptor) (graph.Totals, error) {
 			return s.ShardTotals(ctx, graph.TotalsQuery{Shard: shard, SchemaVersion: schema.Version})
 		})
