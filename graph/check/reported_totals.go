@@ -32,7 +32,7 @@ func (s *scan) acquire(ctx context.Context, r *Replica) (*view.View, error) {
 	return v, err
 }
 
-func (t *reportedTotals) addEdges(counted codec.Totals) {
+func (t *reportedTotals) addEdges(counted codec.EdgeCounts) {
 	for i := 0; t != nil && i < len(counted); i++ {
 		t.counted.Replace(graph.EdgeTotal(counted[i].Type), 0, int64(counted[i].Edges[graph.Out]))
 	}

@@ -96,7 +96,7 @@ func (s *scan) verifyRows(ctx context.Context) error {
 			continue // The shard is not initialized.
 		}
 
-		var counted codec.Totals
+		var counted codec.EdgeCounts
 		err := v.Scan(ctx, func(row *view.StoredRow) error { return s.verifyRow(ctx, v, row, &counted) })
 		if err != nil {
 			return err
@@ -115,7 +115,9 @@ func (s *scan) verifyRows(ctx context.Context) error {
 	return nil
 }
 
-func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow, counted *codec.Totals) (err error) {
+func (s *scan) verifyRow(
+	ctx context.Context, v *view.View, row *view.StoredRow, counted *codec.EdgeCounts,
+) (err error) {
 	if err := s.verifyStringID(v, row); err != nil {
 		return err
 	}
@@ -149,7 +151,7 @@ func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow,
 	return err
 }
 
-func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow, counted *codec.Totals) error {
+func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow, counted *codec.EdgeCounts) error {
 	l := row.List
 	def, ok := v.Schema.EdgeTypeByID(l.Type)
 	if !ok {

@@ -29,7 +29,7 @@ type splitFamily struct {
 // totalDeltas holds counted edges minus stored totals, by edge type and direction.
 type totalDeltas map[graph.EdgeType][4]int64
 
-func (d totalDeltas) add(totals codec.Totals, sign int64) {
+func (d totalDeltas) add(totals codec.EdgeCounts, sign int64) {
 	for _, t := range totals {
 		deltas := d[t.Type]
 		for dir := range deltas {
@@ -42,7 +42,7 @@ func (d totalDeltas) add(totals codec.Totals, sign int64) {
 	}
 }
 
-func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
+func (c *totalsCheck) addShard(v *view.View, counted codec.EdgeCounts) {
 	deltas := totalDeltas{}
 	deltas.add(counted, 1)
 	deltas.add(v.Totals, -1)

@@ -63,7 +63,7 @@ func TestDecodeRejectsInvalidValues(t *testing.T) {
 		"negative age":       decodeError[SetRetention](SetRetention{Bounds: graph.Retention{Age: -1}}),
 		"upload kind":        decodeError[UploadCommand](UploadCommand{}),
 		"upload phase":       decodeError[UploadState](UploadState{Upload: graph.Upload{Phase: 99}}),
-		"totals of a parent": decodeError[*Lineage](Lineage{Base: Totals{{Type: 2}, {Type: 1}}}),
+		"totals of a parent": decodeError[*Lineage](Lineage{Base: EdgeCounts{{Type: 2}, {Type: 1}}}),
 	} {
 		if !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%s: got error %v, want corruption", name, err)
@@ -120,13 +120,17 @@ func TestLayoutMustNameEachFieldOnce(t *testing.T) {
 	}
 }
 
+// releasedNames maps the types that have been renamed to their names in the golden file.
+var releasedNames = strings.NewReplacer("codec.EdgeCount", "codec.Total")
+
 // After a release, the golden file may only gain lines. Names are not stored, so they may change.
 func TestLayoutsMatchGolden(t *testing.T) {
 	var lines []string
 	for typ, fields := range layouts {
 		for position, i := range fields {
 			f := typ.Field(i)
-			lines = append(lines, fmt.Sprintf("%v %02d %s %s\n", typ, position, f.Name, storedType(t, f.Type)))
+			line := fmt.Sprintf("%v %02d %s %s\n", typ, position, f.Name, storedType(t, f.Type))
+			lines = append(lines, releasedNames.Replace(line))
 		}
 	}
 	slices.Sort(lines)

@@ -25,7 +25,7 @@ const (
 	LocalOwners      = 'w' // see EncodeOwners
 	LocalLineage     = 'f' // Lineage
 	LocalSplitOrigin = 'p' // see EncodeSplitOrigin
-	LocalTotals      = 't' // Totals
+	LocalTotals      = 't' // EdgeCounts
 	LocalRecoveries  = 'r' // Recoveries
 	LocalLevel       = 'v' // feature level; absent at graph.FirstFeatureLevel
 	LocalRetention   = 'h' // LogRetention

@@ -50,13 +50,13 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 }
 
 // Lineage identifies the initial shard (Root) and slot range from which a shard descends through
-// splits. A split cannot divide the edge counts in Totals without reading every list, so both
-// halves keep the parent's counts. Base records the counts that a child inherited. Summing Totals
+// splits. A split cannot divide the EdgeCounts without reading every list, so both
+// halves keep the parent's counts. Base records the counts that a child inherited. Summing the counts
 // minus Base over Root and its descendants therefore gives the exact counts.
 type Lineage struct {
 	Root        uint32
 	First, Last graph.Slot
-	Base        Totals
+	Base        EdgeCounts
 }
 
 const lineageVersion = 2

@@ -70,7 +70,7 @@ type UploadState struct {
 // LoadProgress is the part of an UploadState that only bulk loads use.
 type LoadProgress struct {
 	LockPosition graph.Position // the shard's position when the load locked it
-	Totals       Totals         // edges in the staged parts
+	Totals       EdgeCounts     // edges in the staged parts
 }
 
 const uploadVersion = 5

@@ -68,7 +68,7 @@ func (v *View) MayLoseData(next *graph.Schema, maxScanned int) (bool, error) {
 	// A zero edge count proves that there are no edges to lose. A nonzero count still requires a
 	// scan, because the counts are only upper bounds after a shard split.
 	if next.DroppedOnlyEdgesSince(v.Schema.Version) &&
-		!slices.ContainsFunc(v.Totals, func(t codec.Total) bool {
+		!slices.ContainsFunc(v.Totals, func(t codec.EdgeCount) bool {
 			return d.edgeType(t.Type) && t.Edges != [4]uint64{}
 		}) {
 		return false, nil
