@@ -165,7 +165,8 @@ func (s *Service) compute(
 
 	for _, t := range windows {
 		def := t.src.def
-		ranking, err := t.update(ctx, rows, deadline, scanBudget/time.Duration(len(s.summaries)*len(windows)))
+		t.src.rows = rows
+		ranking, err := t.update(ctx, deadline, scanBudget/time.Duration(len(s.summaries)*len(windows)))
 		if t == sum.trackers[def.Key] { // The next window has no readers yet.
 			s.report(ctx, fmt.Sprintf("failed to compute ranking %s in shard %d", def.Name, v.Shard), err)
 			res.rankings[def.Key] = ranking

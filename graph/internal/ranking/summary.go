@@ -1,7 +1,6 @@
 package ranking
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -118,7 +117,10 @@ func (s *summary) follow(ctx context.Context, v *view.View, child func(shard uin
 	windows := s.windows()
 	for s.position < v.Position {
 		rows, through, err := v.ChangeRows(ctx, s.position)
-		if err := cmp.Or(v.Validate(), err); err != nil {
+		if replaced := v.Validate(); replaced != nil {
+			return replaced
+		}
+		if err != nil {
 			return err
 		}
 

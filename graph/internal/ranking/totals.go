@@ -1,7 +1,6 @@
 package ranking
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -91,7 +90,10 @@ func (t *shardTotals) update(
 		}
 
 		scanned, err := scanTotals(ctx, v, it, t.first+graph.Slot(i))
-		if err := cmp.Or(v.Validate(), err); err != nil {
+		if replaced := v.Validate(); replaced != nil {
+			return nil, replaced
+		}
+		if err != nil {
 			return nil, err
 		}
 		t.slots[i] = scanned

@@ -9,7 +9,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/clock"
 )
 
@@ -89,10 +88,7 @@ func (t *tracker) use(v *view.View, def *graph.RankingDef, now int64) bool {
 
 // update ranks the window. It scans until the deadline, or for its share of time if that is longer, so that a new
 // ranking cannot starve the others.
-func (t *tracker) update(
-	ctx context.Context, rows kv.Iterator, deadline time.Time, share time.Duration,
-) (_ *rankingResult, err error) {
-	t.src.rows = rows
+func (t *tracker) update(ctx context.Context, deadline time.Time, share time.Duration) (_ *rankingResult, err error) {
 	if err := t.tighten(ctx, &t.src, deadline); err != nil {
 		return nil, err
 	}

@@ -33,7 +33,8 @@ func rankAt(
 
 	var results []*rankingResult
 	for _, tr := range sum.windows() {
-		res, err := tr.update(t.Context(), rows, time.Now().Add(limit), 0)
+		tr.src.rows = rows
+		res, err := tr.update(t.Context(), time.Now().Add(limit), 0)
 		graphtest.Must(t, err)
 		results = append(results, res)
 	}
