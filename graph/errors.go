@@ -59,7 +59,8 @@ var (
 	ErrTrimmed = errors.New("the requested changes are no longer in the change log")
 	// ErrDeleting means that a write involves a vertex whose deletion is in progress.
 	ErrDeleting = errors.New("the vertex is being deleted; nothing was changed")
-	// ErrHidden means that the source or destination vertex of a new edge is hidden.
+	// ErrHidden means that the source or destination vertex of a new edge is hidden. A type that resolves conflicts
+	// by time stores such an edge as hidden instead.
 	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
 	// ErrVertexBusy means that the job of a vertex conflicts with another job, or would delete a written edge.
 	ErrVertexBusy = errors.New("the vertex has another job; wait for it to finish and try again")

@@ -236,7 +236,7 @@ func (r *logReader) add(rec *codec.Record, commitTime int64) error {
 	}
 
 	// This version of the edge is newer than the erasures, even if it has an old time.
-	isStored := rec.Kind == codec.RecAdd || rec.Kind == codec.RecUpdate
+	isStored := rec.Kind == codec.RecAdd || rec.Kind == codec.RecUpdate || rec.Kind == codec.RecStoreHidden
 	if isInverse && isStored && len(r.erasures[name]) > 0 {
 		r.erasures[name] = withoutTime(r.erasures[name], rec.Time)
 	}
@@ -248,7 +248,7 @@ func (r *logReader) add(rec *codec.Record, commitTime int64) error {
 		r.markIncomplete("more than %d edges may be wrong", maxLostEdges)
 		return nil
 	}
-	r.edges[name] = r.edges[name] || rec.Kind.IsRequest() || rec.Kind == codec.RecHide
+	r.edges[name] = r.edges[name] || rec.Kind.IsRequest() || rec.Kind.HidesEdge()
 
 	// A request for any time could delete a newer edge. Its job is either running or has logged its end.
 	switch isDelete := rec.Kind == codec.RecRequestDelete; {

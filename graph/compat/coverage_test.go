@@ -49,6 +49,7 @@ var onlyInGoldenFile = map[string]string{
 	"LocalRecoveries":  "recoveries",
 	"RecSync":          "row of repairs",
 	"RecRepaired":      "row of repairs",
+	"RecStoreHidden":   "row of a hidden add",
 }
 
 // kindName matches the constants of package codec that identify a kind of command, row or record.

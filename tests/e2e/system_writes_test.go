@@ -32,6 +32,7 @@ func systemWrites() []clientOp {
 		{"job for a list of vertices", 1, (*systemClient).changeVertices},
 		{"Graph.ClearEdges", 1, (*systemClient).clearEdges},
 		{"add an edge to a hidden vertex", 1, (*systemClient).addToHiddenVertex},
+		{"rate as a hidden user", 2, (*systemClient).rateAsHiddenUser},
 		{"Counters.IncrBy Counters.BatchIncrBy", 5, (*systemClient).increment},
 		{"increment metrics with periods", 4, (*systemClient).incrementPeriods},
 		{"change an edge of a sum", 4, (*systemClient).changeSummedEdge},
@@ -219,6 +220,24 @@ func (c *systemClient) addToHiddenVertex() error {
 	})
 	if !hasReason(err, "VERTEX_HIDDEN") {
 		return fmt.Errorf("adding %v: got error %v, want VERTEX_HIDDEN", e, err)
+	}
+	return nil
+}
+
+// rateAsHiddenUser adds an edge from a hidden source, which a type that resolves conflicts by time stores as hidden.
+// It avoids a hidden destination for the same reason as addToHiddenVertex.
+func (c *systemClient) rateAsHiddenUser() error {
+	kinds := slices.DeleteFunc(c.model.schema.edgeTypes(), func(t modelEdgeType) bool { return !t.byTime })
+	kind := drawFrom(c.rng, kinds...)
+
+	for _, user := range c.model.vertices("user") {
+		e := kind.edge(user.id, c.drawID(kind.to))
+		if !c.model.hidden[user] || c.model.hidden[e.destination()] || !c.mayWrite(e) {
+			continue
+		}
+
+		m := c.drawMutationOf(e, pb.MutationOp_ADD, pb.MutationOp_UPSERT)
+		return c.writeEdges(c.drawWrite([]edgeMutation{m}), drawFrom[edgeSender](c.rng, c.sendSingle, c.sendBatch))
 	}
 	return nil
 }

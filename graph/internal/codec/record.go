@@ -18,7 +18,7 @@ import (
 //	edge   = edge type | neighbor | ±time delta
 //	         | ±(old time - time)                  if RecUpdate
 //	         | "old properties"                    if RecUpdate, in a change log
-//	         | bits                                if RecHide, RecSync or RecRequestDelete
+//	         | bits                                if RecHide, RecStoreHidden, RecSync or RecRequestDelete
 //	         | "properties"                        if flagProps
 //	         | "old labels"                        if flagOldLabels
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecPeriod, RecDerived and RecSplit
@@ -80,6 +80,9 @@ const (
 	// RecPeriod is like RecCounter for one period of a metric. Only the change archive and rankings read it. Its entry
 	// also has a RecCounter of that metric.
 	RecPeriod
+	// RecStoreHidden adds or replaces a hidden inverse edge that is not visible. The receiver also logs it, for a
+	// repair. It needs feature level 2.
+	RecStoreHidden
 )
 
 // IsRequest reports whether k asks the shard of a forward edge to delete, hide or unhide it.
@@ -89,7 +92,12 @@ func (k RecordKind) IsRequest() bool { return k >= RecRequestDelete && k <= RecR
 func (k RecordKind) NamesEdge() bool { return k.body() == edgeBody }
 
 // isForRepair reports whether only a repair reads the change log records of kind k.
-func (k RecordKind) isForRepair() bool { return k == RecDerived || k.IsRequest() || k == RecJobEnded }
+func (k RecordKind) isForRepair() bool {
+	return k == RecDerived || k.IsRequest() || k == RecJobEnded || k == RecStoreHidden
+}
+
+// HidesEdge reports whether a record of kind k leaves its edge hidden. Its Bits are then HiddenBy flags.
+func (k RecordKind) HidesEdge() bool { return k == RecHide || k == RecStoreHidden }
 
 // recordBody identifies the part of a record's layout that depends on its kind.
 type recordBody uint8
@@ -104,7 +112,7 @@ const (
 func (k RecordKind) body() recordBody {
 	switch k {
 	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
-		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
+		RecHide, RecShow, RecDeleteHidden, RecStoreHidden, RecSync, RecRepaired:
 		return edgeBody
 	case RecCounter, RecPeriod, RecDerived, RecSplit:
 		return valueBody
@@ -116,7 +124,7 @@ func (k RecordKind) body() recordBody {
 
 func (k RecordKind) hasDelta() bool { return k == RecCounter || k == RecPeriod }
 
-func (k RecordKind) hasBits() bool { return k == RecHide || k == RecSync || k == RecRequestDelete }
+func (k RecordKind) hasBits() bool { return k.HidesEdge() || k == RecSync || k == RecRequestDelete }
 
 // These bits share the head with the kind, so that the record of a plain edge or metric needs no flags.
 const (
@@ -160,7 +168,7 @@ type Record struct {
 	OldTime  int64  // for RecUpdate
 	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
-	Newest   bool   // for RecAdd, the write had no time, so it wins against the tombstone of the list
+	Newest   bool   // for RecAdd and RecStoreHidden, the write had no time, so it wins against the list's tombstone
 	// OldLabels is set for RecDelete, RecUpdate and RecHide of an inverse edge. It holds the former Props of the edge
 	// with only their labels. The receiver needs them for derived counters, even if it cannot read its own list. It
 	// logs them for the cache, which counts labels.
@@ -171,7 +179,7 @@ type Record struct {
 	Key      string       // free-form counter
 	Value    int64        // the new value for RecCounter, or the delta for RecDerived
 	Delta    int64        // for RecCounter, the new value minus the old one
-	Bits     byte         // HiddenBy flags for RecHide, a Sync constant for RecSync, or a Delete constant
+	Bits     byte         // HiddenBy flags if Kind.HidesEdge, a Sync constant for RecSync, or a Delete constant
 	Deleted  bool         // for RecCounter, the counter was removed
 	ExpireAt int64        // for RecCounter, in Unix microseconds; 0 if the counter does not expire
 

@@ -279,7 +279,12 @@ func (jc *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 		} else {
 			jc.model[k] = edgelist.Edge{Time: max(jc.model[k].Time, mu.Time)}
 		}
-		events = append(events, func() { jc.write(mu, rng.Intn(2) == 0) })
+		events = append(events, func() {
+			if _, dst := k.Ends(); jc.routerState != nil {
+				mu.DstState = jc.routerState(dst)
+			}
+			jc.write(mu, rng.Intn(2) == 0)
+		})
 	}
 	for i := range 10 {
 		v, c := randomClear(rng, types...)

@@ -64,6 +64,8 @@ const (
 type recentChanges struct {
 	from graph.Position
 	last map[listEntry]graph.Position // nil until the log is read
+	// withHidden is true if the changes of hidden edges count too.
+	withHidden bool
 }
 
 type listEntry struct {
@@ -85,6 +87,10 @@ func (r *recentChanges) addRow(row []byte) error {
 		switch rec := &in.Rec; rec.Kind {
 		case codec.RecAdd, codec.RecDelete, codec.RecUpdate:
 			r.add(rec.List, rec.Neighbor, rec.Position)
+		case codec.RecHide, codec.RecDeleteHidden:
+			if r.withHidden {
+				r.add(rec.List, rec.Neighbor, rec.Position)
+			}
 		}
 	}
 	return in.Err()
@@ -98,7 +104,11 @@ func (ew *edgeWriter) isUnchanged(f forwardEdge, from graph.Position) (bool, err
 	}
 	if ew.recent.last == nil || from < ew.recent.from {
 		ew.work.charge(scanWork + int(next-from)/recordsPerUnit)
-		ew.recent = recentChanges{from: from, last: map[listEntry]graph.Position{}}
+		ew.recent = recentChanges{
+			from:       from,
+			last:       map[listEntry]graph.Position{},
+			withHidden: ew.meta.featureLevel >= hiddenAddsLevel,
+		}
 		if err := ew.log.forEachRow(from, ew.recent.addRow); err != nil {
 			return false, err
 		}

@@ -110,7 +110,8 @@ func (ew *edgeWriter) assignTime(d *edgeDraft) error {
 // resolveInverseConflict requests the deletion of an added or updated inverse edge if it loses against a tombstone
 // of its list.
 func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
-	if rec.Kind != codec.RecAdd && rec.Kind != codec.RecUpdate {
+	mayBeNew := rec.Kind == codec.RecAdd || rec.Kind == codec.RecStoreHidden
+	if !mayBeNew && rec.Kind != codec.RecUpdate {
 		return nil
 	}
 	if rec.Newest {
@@ -120,7 +121,7 @@ func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
 		return nil
 	}
 
-	if rec.Kind == codec.RecAdd {
+	if mayBeNew {
 		deleted, err := ew.tombstone(rec.List, codec.AllNeighbors)
 		if err != nil {
 			return err

@@ -104,7 +104,7 @@ func (m *Machine) applyRecord(from uint32, rec *codec.Record) error {
 	}
 	switch rec.Kind {
 	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecHide, codec.RecShow, codec.RecDeleteHidden,
-		codec.RecSync:
+		codec.RecStoreHidden, codec.RecSync:
 		return m.edges.applyInverse(rec)
 	case codec.RecRequestDelete, codec.RecRequestHide, codec.RecRequestShow:
 		return m.edges.applyRequest(rec)

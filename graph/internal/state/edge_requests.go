@@ -14,7 +14,7 @@ import (
 // unhide the edge if that is needed to match the state of the destination vertex. The background job that
 // deletes, hides or unhides a vertex can therefore scan each list once and ignore edges that arrive later.
 func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
-	hiddenByDst := rec.Kind == codec.RecHide && codec.HiddenBy(rec.Bits)&codec.HiddenByDestination != 0
+	hiddenByDst := rec.Kind.HidesEdge() && codec.HiddenBy(rec.Bits)&codec.HiddenByDestination != 0
 	syncedAsHidden := rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden
 	switch state := ew.marks.state(rec.List.Vertex); {
 	case state == graph.VertexDeleting:

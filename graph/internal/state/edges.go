@@ -203,6 +203,8 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 		return ew.lists.tolerate(rec.List, ew.syncInverse(rec))
 	case codec.RecHide, codec.RecShow, codec.RecDeleteHidden:
 		return ew.applyHiddenInverse(rec)
+	case codec.RecStoreHidden:
+		return ew.storeHiddenInverse(rec)
 	}
 
 	repaired, err := ew.changeInverse(rec)

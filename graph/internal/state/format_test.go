@@ -249,6 +249,13 @@ func TestFormatsMatchGolden(t *testing.T) {
 		}}},
 	}.Encode())
 
+	w.Reset()
+	w.Add(&codec.Record{
+		Position: 5, Kind: codec.RecStoreHidden, List: graphtest.EdgeDef(1).InverseList(7), Neighbor: 9, Time: 1000,
+		Bits: byte(codec.HiddenByDestination), Newest: true,
+	})
+	line("row of a hidden add", w.Buf)
+
 	goldentest.Check(t, "formats.txt", []byte(b.String()))
 }
 

@@ -25,6 +25,8 @@ type jobCluster struct {
 	// cannot predict whether they exist.
 	uncertain map[graphtest.EdgeKey]bool
 	delivered []sentDelivery
+	// routerState, if non-nil, returns the DstState for the writes of randomEvents.
+	routerState func(dst graph.Vertex) graph.VertexState
 }
 
 func newJobCluster(t *testing.T, numShards int) *jobCluster {

@@ -304,6 +304,9 @@ func (ew *edgeWriter) applyDraft(d *edgeDraft, mu *graph.Mutation) (codec.Mutati
 	if err != nil {
 		return effectOf(hiddenOutcome, err)
 	}
+	if hiddenOutcome == graph.RejectedHidden && ew.storesHiddenAdds(f.def) {
+		return ew.storeHidden(d, mu.DstState)
+	}
 	if hiddenOutcome != 0 {
 		return effectOf(hiddenOutcome, nil)
 	}

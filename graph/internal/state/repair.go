@@ -188,7 +188,7 @@ func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
 	switch rec.Kind {
 	case codec.RecDelete, codec.RecDeleteHidden:
 		want.Bits = codec.SyncAbsent
-	case codec.RecHide:
+	case codec.RecHide, codec.RecStoreHidden:
 		want.Bits = codec.SyncHidden
 	}
 	return ew.syncInverse(&want)

@@ -123,8 +123,8 @@ func (w *historyWriter) deleteEdge(e historyEdge) {
 }
 
 func (w *historyWriter) addEdge(e historyEdge) {
-	if w.hidden[e.src] || w.hidden[e.dst] {
-		return
+	if e.edgeType != "follow" && (w.hidden[e.src] || w.hidden[e.dst]) {
+		return // Only a type that resolves conflicts by time accepts the edge.
 	}
 	line := fmt.Sprintf("edge add %s %s %s --upsert --time %d", e.src, e.edgeType, e.dst, w.clock)
 	property, label, expireAt := "", "", int64(0)
@@ -176,6 +176,15 @@ func (w *historyWriter) write(n int) {
 	w.counters["--key claps"] = w.claps
 	w.run(fmt.Sprintf("counter incr --key claps 10 %s --request-id claps%d", historyQuota, w.claps))
 	w.run(fmt.Sprintf("import counters %s --add legacy%d", w.legacyFile, w.claps))
+}
+
+// followHidden adds and then replaces a follow from and to a hidden user.
+func (w *historyWriter) followHidden(user string) {
+	for range 2 {
+		w.clock++
+		w.addEdge(historyEdge{user, "follow", "user:8"})
+		w.addEdge(historyEdge{"user:8", "follow", user})
+	}
 }
 
 // job runs a vertex job.
@@ -359,6 +368,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 
 	w.write(80)
 	w.job("hide", "user:1")
+	w.followHidden("user:1")
 	first.Retry("backup create " + location)
 	w.write(30) // The archiver starts late.
 	kill := startArchiver(t, addrs, location)
@@ -373,6 +383,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	w.changeSchema(t)
 	w.job("unhide", "user:1")
 	w.job("hide", "user:3")
+	w.followHidden("user:3")
 	w.write(40)
 	checkpoint()
 

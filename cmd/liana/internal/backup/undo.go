@@ -306,6 +306,7 @@ func (u undoInfo) print(w io.Writer) {
 		fmt.Fprintln(w, "note\tthe edges of types with conflicts.by_time get the time just after the mistake")
 	}
 	if u.Unhidden > 0 {
-		fmt.Fprintf(w, "note\t%d of the edges were hidden, but recovered edges are visible\n", u.Unhidden)
+		fmt.Fprintf(w, "note\t%d of the edges were hidden; they are visible unless a vertex is still hidden\n",
+			u.Unhidden)
 	}
 }

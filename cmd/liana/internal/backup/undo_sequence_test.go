@@ -487,6 +487,47 @@ func TestUndoOfDeletesKeepsSecondDelete(t *testing.T) {
 	s.wantData(want)
 }
 
+const followByTimeSchema = "vertices: [{name: user}]\n" +
+	"edges: [{name: follow, from: user, to: user, conflicts: {by_time: 7d}}]"
+
+func TestUndoRecoversEdgesOfHiddenNeighborAsHidden(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, followByTimeSchema)
+	s.do("backup create LOCATION")
+	s.do("vertex hide user:2 --wait")
+	s.do("edge add user:1 follow user:2 --prop n=12")
+	s.do("edge add user:2 follow user:1 --prop n=21")
+	s.do("vertex delete user:1 --wait --yes")
+
+	s.do("undo vertex LOCATION user:1 --yes")
+	s.wantData(map[string]string{})
+
+	s.do("vertex unhide user:2 --wait")
+	s.wantData(map[string]string{"user:1 follow user:2": "12", "user:2 follow user:1": "21"})
+	s.do("check")
+}
+
+// An add that is stored as hidden ends the loss of an edge, as a visible one does.
+func TestUndoOfDeletesKeepsSecondDeleteAfterHiddenAdd(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, followByTimeSchema)
+	s.do("edge add user:1 follow user:7 --prop n=1")
+	want := s.data()
+	s.do("edge add user:2 follow user:7")
+	s.do("backup create LOCATION")
+
+	after := s.pause()
+	s.do("edge delete user:1 follow user:7")
+	s.do("edge delete user:2 follow user:7")
+	s.do("vertex hide user:2 --wait")
+	s.do("edge add user:2 follow user:7")
+	s.do("vertex unhide user:2 --wait")
+	s.do("edge delete user:2 follow user:7")
+
+	s.do("undo deletes LOCATION follow --after %d --through %d --yes", after, s.pause())
+	s.wantData(want)
+}
+
 func TestUndoOfRepeatedDropsRecoversOnce(t *testing.T) {
 	t.Parallel()
 	s := startUndoSite(t, undoSchema)

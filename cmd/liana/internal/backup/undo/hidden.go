@@ -12,8 +12,8 @@ import (
 	"github.com/lianadb/liana/graph/restore"
 )
 
-// A hidden vertex accepts no edges, so an undo cannot recover one without making its edges visible, at least for a
-// moment. That needs Options.Unhide.
+// A hidden vertex accepts no edges of most types, so an undo cannot recover one without making its edges visible, at
+// least for a moment. That needs Options.Unhide.
 
 const unhideRemedy = "add --unhide to recover the data all the same, and then use `liana vertex hide` if it is needed"
 

@@ -225,8 +225,10 @@ func (h *history) applyEdge(c *restore.Change) error {
 			e.tombstone = c.EdgeTime
 		}
 	case restore.EdgeStored, restore.EdgeHidden:
-		hidden := c.Kind == restore.EdgeHidden // The delete before such a change only moved the edge.
-		lost := !hidden && h.isLost(key, e)
+		// A hide logs a delete first, which only moves the edge. An add that is stored as hidden does not.
+		hidden := c.Kind == restore.EdgeHidden
+		moved := hidden && e.deleted == byJob && e.deletedAt == c.CommitTime
+		lost := !moved && h.isLost(key, e)
 		*e = edgeHistory{seen: true, lostEarlier: e.lostEarlier || lost}
 		e.version = version{time: c.EdgeTime, props: bytes.Clone(c.Props), written: c.CommitTime, hidden: hidden}
 	default:
