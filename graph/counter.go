@@ -50,6 +50,8 @@ type CounterEdit struct {
 	// Time is for a metric with periods, in Unix microseconds. An Add changes the total and the period of Time, or of
 	// the log time if that is earlier or Time is 0. It does not store a period that has expired. A Put sets only
 	// the total. A Remove deletes the total and all periods.
+	//
+	// An Add changes nothing if it has a Time that is not after the last deletion of its vertex.
 	Time int64
 	// TotalOnly makes an Add leave the periods as they are. An Add whose Counter has a Period does the opposite. A tool
 	// can thus copy the total and the periods of a metric independently.

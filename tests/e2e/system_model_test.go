@@ -194,6 +194,8 @@ type systemModel struct {
 	// clearedAt holds the same for deletes of whole lists.
 	deletedAt map[modelEdge]int64
 	clearedAt map[modelList]int64
+	// deleted holds the vertices that have ever been deleted.
+	deleted map[vertexName]bool
 	// expiringEdges holds the edges that the server deletes within seconds, until they are seen to be gone. They
 	// count as absent, but reads may still return them.
 	expiringEdges map[modelEdge]edgeValue
@@ -222,7 +224,7 @@ func newSystemModel(base uint64) *systemModel {
 		visible: map[modelEdge]revisions[edgeValue]{}, counters: map[counterName]revisions[counterValue]{},
 		quotas: map[quotaName]int64{}, expiring: map[counterName]expiringCounter{}, receipts: map[receiptName]bool{},
 		deletedAt: map[modelEdge]int64{}, clearedAt: map[modelList]int64{}, expiringEdges: map[modelEdge]edgeValue{},
-		jobEnded: map[vertexName]time.Time{},
+		jobEnded: map[vertexName]time.Time{}, deleted: map[vertexName]bool{},
 	}
 	// Use few vertices so that operations collide, but more than the 32 that fit in a consistency token.
 	for i := range uint64(40) {
@@ -348,6 +350,7 @@ func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue
 // changeVertex deletes, hides or unhides a vertex and returns the affected edges.
 func (m *systemModel) changeVertex(op vertexOp, v vertexName) (edges []modelEdge) {
 	m.hidden[v] = op == vertexHide
+	m.deleted[v] = m.deleted[v] || op == vertexDelete
 	m.jobEnded[v] = time.Now()
 	for e, value := range m.stored {
 		if value.exists() && (e.source() == v || e.destination() == v) {
@@ -396,10 +399,10 @@ func (m *systemModel) snapshot() (restore func()) {
 	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters),
 		maps.Clone(m.quotas)
 	deletedAt, clearedAt, expiringEdges := maps.Clone(m.deletedAt), maps.Clone(m.clearedAt), maps.Clone(m.expiringEdges)
-	receipts := maps.Clone(m.receipts)
+	receipts, deleted := maps.Clone(m.receipts), maps.Clone(m.deleted)
 	return func() {
 		m.hidden, m.quotas, m.receipts = maps.Clone(hidden), maps.Clone(quotas), maps.Clone(receipts)
-		m.deletedAt, m.clearedAt = maps.Clone(deletedAt), maps.Clone(clearedAt)
+		m.deletedAt, m.clearedAt, m.deleted = maps.Clone(deletedAt), maps.Clone(clearedAt), maps.Clone(deleted)
 		clear(m.expiring)
 		clear(m.expiringEdges)
 		for e := range m.stored {

@@ -238,10 +238,22 @@ func (c *systemClient) drawIncrementTime(n counterName) int64 {
 
 	boundary := c.model.schema.calendar.startOf(c.drawRecentTime())
 	times := []int64{0, 0, 0, boundary, boundary - 1, c.drawTime()}
+	if c.model.deleted[n.vertex] { // The model cannot tell whether a time during the run precedes the deletion.
+		times = slices.DeleteFunc(times, func(t int64) bool { return t != 0 && !c.s.isBeforeStart(t) })
+	}
 	if simulation != nil { // A real clock may be too far behind to accept it.
 		times = append(times, time.Now().Add(4*time.Minute).UnixMicro())
 	}
 	return drawFrom(c.rng, times...)
+}
+
+// isBeforeStart reports whether t precedes the run on every clock.
+func (s *systemRun) isBeforeStart(t int64) bool { return t < clusterTimeSince(s.started).earliest }
+
+// precedesDeletion reports whether an increment with a result of drawIncrementTime is older than a deletion of its
+// vertex.
+func (c *systemClient) precedesDeletion(n counterName, in *pb.Increment) bool {
+	return c.model.deleted[n.vertex] && in.Time != 0 && c.s.isBeforeStart(in.Time)
 }
 
 // drawRecentTime returns a time of the last day that is in the past for every clock.

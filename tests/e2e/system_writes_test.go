@@ -338,6 +338,13 @@ func (c *systemClient) sendIncrements(
 func (c *systemClient) applyIncrement(
 	n counterName, in *pb.Increment, got *pb.IncrementResult, failure *pb.ItemError,
 ) error {
+	if c.precedesDeletion(n, in) {
+		c.s.count("increment older than a deletion")
+		return errors.Join(checkOneOf(n, failure.GetReason(), ""), checkOneOf(n, got.Changed, false),
+			checkOneOf(n, got.Value, c.model.counters[n].latest().value),
+			checkOneOf(in, got.Quota.GetRemaining(), c.model.remainingQuota(n, in.Quota)))
+	}
+
 	receipt := receiptName{n, in.Receipt}
 	if c.model.receipts[receipt] {
 		c.s.count("repeated receipt")

@@ -9,7 +9,7 @@ import (
 )
 
 // DeletionRow returns the row that records the start of a vertex's last deletion. The row is never removed, so that
-// tools can tell old copies of the vertex's data from new data.
+// tools can tell old copies of the vertex's data from new data, and a shard can ignore older increments.
 //
 //	key    slot [2] | TypeDedupe [2] | slotDeletion [1] | vertex type [2] | vertex ID [8]
 //	value  Unix microseconds [8]

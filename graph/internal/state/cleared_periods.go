@@ -43,7 +43,7 @@ func (ew *edgeWriter) clearedPeriods(l graph.ListKey) (periods []clearedPeriod, 
 func (ew *edgeWriter) isInClearedPeriod(l graph.ListKey, time int64) (bool, error) {
 	periods, err := ew.clearedPeriods(l)
 	return slices.ContainsFunc(periods, func(p clearedPeriod) bool {
-		return p.since <= time && time < p.until && !ew.isFromWrongClock(p.until)
+		return p.since <= time && time < p.until && !ew.meta.isFromWrongClock(p.until)
 	}), err
 }
 

@@ -29,7 +29,7 @@ const maxTimeLead = 10 * time.Minute
 // resolveConflict returns 0 if d wins and must be applied, and otherwise its outcome.
 func (ew *edgeWriter) resolveConflict(d *edgeDraft, allowOld bool) (graph.Outcome, error) {
 	now := ew.meta.clock.Now
-	exists := d.exists() && !ew.isFromWrongClock(d.old.Time)
+	exists := d.exists() && !ew.meta.isFromWrongClock(d.old.Time)
 	switch {
 	case !allowOld && d.edge.Time < now-d.def.ConflictWindow.Microseconds():
 		return graph.RejectedTooOld, nil
@@ -75,7 +75,7 @@ func (ew *edgeWriter) lastDelete(f forwardEdge) (int64, error) {
 // tombstone returns the time of the last delete of the edge to neighbor in l, or 0.
 func (ew *edgeWriter) tombstone(l graph.ListKey, neighbor uint64) (int64, error) {
 	deleted, err := ew.counters.state.Get(codec.TombstoneRef(l, neighbor), ew.meta.clock.Now)
-	if ew.isFromWrongClock(deleted.Value) {
+	if ew.meta.isFromWrongClock(deleted.Value) {
 		return 0, err
 	}
 	return deleted.Value, err
@@ -84,8 +84,8 @@ func (ew *edgeWriter) tombstone(l graph.ListKey, neighbor uint64) (int64, error)
 // isFromWrongClock reports whether a stored time is later than any that a write can have now. That happens
 // after the log time was set back, and in a backup that was taken with a wrong clock. Such a time wins no
 // conflict, or its edge could not be changed until then.
-func (ew *edgeWriter) isFromWrongClock(t int64) bool {
-	return t > ew.meta.clock.Now+maxTimeLead.Microseconds()
+func (md *metadata) isFromWrongClock(t int64) bool {
+	return t > md.clock.Now+maxTimeLead.Microseconds()
 }
 
 // assignTime gives a time to a write that has none. Such a write happens after all that were applied before
@@ -96,7 +96,7 @@ func (ew *edgeWriter) assignTime(d *edgeDraft) error {
 	if d.def.ConflictWindow == 0 {
 		return nil
 	}
-	if !ew.isFromWrongClock(d.old.Time) {
+	if !ew.meta.isFromWrongClock(d.old.Time) {
 		d.edge.Time = max(d.edge.Time, d.old.Time+1)
 	}
 	if d.op == graph.OpDelete {
@@ -154,7 +154,7 @@ func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, ne
 
 	ref := codec.TombstoneRef(l, neighbor)
 	now := ew.meta.clock.Now
-	if ew.isFromWrongClock(at) {
+	if ew.meta.isFromWrongClock(at) {
 		at = now
 	}
 

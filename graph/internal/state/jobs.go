@@ -169,7 +169,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 // derives it from the mark.
 func (jr *jobRunner) recordDeletion(v graph.Vertex, mark *codec.Mark) {
 	if jr.meta.featureLevel >= graph.DeletionRecordLevel {
-		jr.marks.deletions = append(jr.marks.deletions, codec.DeletionRow(v, mark.StartTime))
+		jr.marks.deletions[v] = mark.StartTime
 	}
 }
 

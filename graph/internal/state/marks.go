@@ -20,8 +20,8 @@ type markSet struct {
 	dirty    map[graph.Vertex]struct{}
 	filter   markFilter
 	jobs     runningJobs
-	// deletions holds the unwritten results of codec.DeletionRow. Their vertices are in dirty.
-	deletions []kv.Row
+	// deletions holds the times for the unwritten codec.DeletionRow of each vertex. These vertices are in dirty.
+	deletions map[graph.Vertex]int64
 }
 
 // runningJobs indexes the marks that have a running job, because hidden vertices can be numerous.
@@ -34,9 +34,10 @@ type runningJobs struct {
 
 func newMarkSet() *markSet {
 	return &markSet{
-		byVertex: map[graph.Vertex]codec.Mark{},
-		dirty:    map[graph.Vertex]struct{}{},
-		jobs:     runningJobs{byCaller: view.JobShares{}},
+		byVertex:  map[graph.Vertex]codec.Mark{},
+		deletions: map[graph.Vertex]int64{},
+		dirty:     map[graph.Vertex]struct{}{},
+		jobs:      runningJobs{byCaller: view.JobShares{}},
 	}
 }
 
@@ -63,6 +64,14 @@ func (ms *markSet) state(v graph.Vertex) graph.VertexState {
 		return graph.VertexActive
 	}
 	return ms.byVertex[v].State
+}
+
+// lastDeletion returns the time at which the last deletion of v started, or 0.
+func (ms *markSet) lastDeletion(store kv.Reader, v graph.Vertex) (int64, error) {
+	if time, ok := ms.deletions[v]; ok {
+		return time, nil
+	}
+	return codec.ReadDeletion(store, v)
 }
 
 // set records the state and job progress of a vertex. Passing the zero Mark deletes the record.
@@ -165,8 +174,14 @@ func (ms *markSet) write(b kv.Batch) (err error) {
 	}
 	clear(ms.dirty)
 
-	defer reset(&ms.deletions)
-	return setRows(b, ms.deletions)
+	for v, time := range ms.deletions { // any order: the keys are distinct
+		row := codec.DeletionRow(v, time)
+		if err := b.Set(row.Key, row.Value); err != nil {
+			return err
+		}
+	}
+	clear(ms.deletions)
+	return nil
 }
 
 func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {

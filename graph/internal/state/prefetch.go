@@ -203,7 +203,8 @@ func (p planner) inverse(rec *codec.Record) {
 	}
 }
 
-// metric plans the reads for the period and for the derived counters that an edit changes.
+// metric plans the reads for the period and for the derived counters that an edit changes, and for the last deletion
+// of its vertex.
 func (p planner) metric(e *graph.CounterEdit) {
 	def, ok := p.View.Schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
 	if !ok {
@@ -214,6 +215,10 @@ func (p planner) metric(e *graph.CounterEdit) {
 		period := periodOfEdit(e, def.Periods, p.View.Now)
 		p.counter(period)
 		p.periodIndex(period, def.Periods)
+	}
+	if mayPrecedeDeletion(e, p.View.FeatureLevel) && p.wants(prefetch.Counters, e.Counter.Slot()) {
+		v := e.Counter.Vertex
+		p.Add(func() { _, _ = codec.ReadDeletion(p.Reader(prefetch.Counters), v) })
 	}
 	for _, d := range def.SummedBy() {
 		if p.View.Totals.Has(d.Over, graph.In) {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -822,4 +823,36 @@ func TestUndoSequencesMatchModel(t *testing.T) {
 			w.Await("check"+w.key, "clean")
 		})
 	}
+}
+
+func TestDeletionDefeatsOlderViewsAfterUndoAndRestore(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, `
+vertices: [{name: note, ids: string, metrics: [{name: views, periods: {step: 1d, keep: 7d}}]}]
+edges: [{name: link, from: note, to: note}]`)
+	view := fmt.Sprint("counter incr note:a views 5 --receipt ann --time ", s.pause())
+	const defeated = "the vertex was deleted after that time"
+
+	s.do("%s", view)
+	s.do("backup create LOCATION")
+	startArchiver(t, s.Info().GRPCAddr, s.location)
+	s.do("vertex delete note:a --wait --yes")
+	s.Want(view, defeated)
+
+	// The first restore derives the deletion from the archive, and the second finds it in a backup.
+	deleted := commitTime(t, clitest.DialNode(t, s.Info().GRPCAddr))
+	awaitArchived(t, s.location, deleted)
+	later := t.TempDir()
+	s.do("backup create %s", later)
+	for _, source := range []string{s.location + " --to-time " + cli.FormatTime(deleted), later} {
+		restored := clitest.StartEmptyNode(t, func(c *node.Config) { c.Shards = 4 })
+		restored.Want("restore "+source, "")
+		restored.Want(view, defeated)
+		restored.Want("check", "clean")
+	}
+
+	// The undo brings the views back, so a replay must not add them again.
+	s.do("undo vertex LOCATION note:a --yes")
+	s.Want(view, defeated)
+	s.wantData(map[string]string{"note:a views": "5"})
 }

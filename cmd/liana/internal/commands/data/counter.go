@@ -168,9 +168,12 @@ in that case, because a relative time differs on each retry.`,
 				return err
 			}
 			return env.Out.Message(resp, func(w io.Writer) {
-				changed := cli.YesNo(resp.GetChanged())
-				if !resp.GetChanged() {
-					changed = "no (limit reached)"
+				changed := "no (limit reached)"
+				switch {
+				case resp.GetChanged():
+					changed = "yes"
+				case request.Increment.Time != 0:
+					changed = "no (limit reached, or the vertex was deleted after that time)"
 				}
 				row := fmt.Sprintf("%d\t%s", resp.GetValue(), changed)
 				header, row := cli.AppendQuotaColumns("VALUE\tCHANGED", row, resp.GetQuota())
