@@ -135,26 +135,25 @@ func (s *Schema) CheckSettable(field string, c *CounterRef) error {
 
 // ValidateEdits validates a batch of counter edits.
 func (md *Metadata) ValidateEdits(es []CounterEdit) error {
-	if err := md.CheckClock(); err != nil {
+	v, err := md.NewWriteValidator(md.Schema())
+	if err != nil {
 		return err
 	}
-	s := md.Schema()
-	now := md.NowMicros()
 	return validateWrites("edits", len(es), func(i int) *WriteID { return &es[i].ID },
-		func(i int, field func(string) string) error { return s.validateEdit(field, &es[i], now) })
+		func(i int, field func(string) string) error { return v.validateEdit(field, &es[i]) })
 }
 
-func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int64) error {
-	if err := s.ValidateCounter(field("counter"), &e.Counter, e.Kind != counter.Read); err != nil {
+func (v WriteValidator) validateEdit(field func(string) string, e *CounterEdit) error {
+	if err := v.schema.ValidateCounter(field("counter"), &e.Counter, e.Kind != counter.Read); err != nil {
 		return err
 	}
-	if err := s.CheckComplete(e.Counter.Vertex.Type, e.Counter.Metric); err != nil {
+	if err := v.schema.CheckComplete(e.Counter.Vertex.Type, e.Counter.Metric); err != nil {
 		return err
 	}
 	if err := validateReceipt(field, e); err != nil {
 		return err
 	}
-	if err := s.validateEditTime(field, e, now); err != nil {
+	if err := v.validateEditTime(field, e); err != nil {
 		return err
 	}
 
@@ -178,24 +177,24 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 	}
 
 	if e.ExpireAt < 0 || e.Kind == counter.Add || e.RejectPastExpiry {
-		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.ID.IsSet())
+		return validateExpiry(field("expire_at"), e.ExpireAt, v.now, e.ID.IsSet())
 	}
 	return nil
 }
 
-func (s *Schema) validateEditTime(field func(string) string, e *CounterEdit, now int64) error {
+func (v WriteValidator) validateEditTime(field func(string) string, e *CounterEdit) error {
 	hasOptions := e.Time != 0 || e.TotalOnly || e.Quota != nil || e.Bounds != counter.Bounds{}
 	switch {
 	case e.Counter.Period != 0 && (e.Kind != counter.Add || hasOptions):
 		return Invalidf(field("counter")+".period", "only for an increment without time, total_only, bounds or quota",
 			"this write cannot select a period")
 	case e.Counter.Period != 0:
-		return validateTime(field("counter")+".period", e.Counter.Period.Micros(), now)
+		return validateTime(field("counter")+".period", e.Counter.Period.Micros(), v.now)
 	case e.Time == 0:
 		return nil
 	case e.TotalOnly:
 		return Invalidf(field("time"), "0 if total_only is set", "the total has no time")
-	case s.PeriodsOf(e.Counter.Vertex.Type, e.Counter.Metric) == nil:
+	case v.schema.PeriodsOf(e.Counter.Vertex.Type, e.Counter.Metric) == nil:
 		return Invalidf(field("time"), "only for a metric with periods", "the counter keeps no periods; "+
 			"omit the time, or declare a metric with `periods: {step: 1d, keep: 90d}` in the schema")
 	case e.Kind != counter.Add:
@@ -205,7 +204,7 @@ func (s *Schema) validateEditTime(field func(string) string, e *CounterEdit, now
 	if err := validateUnit(field("time"), e.Time, false, ""); err != nil {
 		return err
 	}
-	return validateTime(field("time"), e.Time, now)
+	return v.validateEventTime(field("time"), e.Time, e.Single)
 }
 
 func validateReceipt(field func(string) string, e *CounterEdit) error {

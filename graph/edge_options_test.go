@@ -106,8 +106,8 @@ func TestMutationsAreCheckedAgainstEdgeOptions(t *testing.T) {
 		var err error
 		if c.m.Props, err = c.a.Encode(); err == nil {
 			c.m.Type = 1
-			field := func(name string) string { return name }
-			err = mustSchemaWithOptions(t, c.options).normalizeMutation(field, &c.m, 2*StartOf1971)
+			validator := WriteValidator{schema: mustSchemaWithOptions(t, c.options), now: 2 * StartOf1971}
+			err = validator.ValidateMutation(c.m)
 		}
 		invalid, ok := errors.AsType[*InvalidError](err)
 		wrongField := ok && invalid.Field != c.field

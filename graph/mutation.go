@@ -130,6 +130,7 @@ const (
 	RejectedEarlyExpiry // reported to clients as an InvalidError
 	RejectedTooLarge    // reported to clients as an InvalidError
 	RejectedBusy        // reported to clients as ErrVertexBusy
+	RejectedFutureTime  // reported to clients as an InvalidError
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or

@@ -10,17 +10,17 @@ import (
 // NormalizeMutations validates mutations in place. It orders the endpoints of symmetric edges so
 // that Src is the smaller ID, and clears the fields that a delete or a partial update ignores.
 func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
-	if err := md.CheckClock(); err != nil {
+	v, err := md.NewWriteValidator(s)
+	if err != nil {
 		return err
 	}
-	now := md.NowMicros()
 	return validateWrites("mutations", len(ms), func(i int) *WriteID { return &ms[i].ID },
-		func(i int, field func(string) string) error { return s.normalizeMutation(field, &ms[i], now) })
+		func(i int, field func(string) string) error { return v.normalizeMutation(field, &ms[i]) })
 }
 
 // normalizeMutation validates and normalizes one mutation.
-func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now int64) error {
-	def, ok := s.EdgeTypeByID(m.Type)
+func (v WriteValidator) normalizeMutation(field func(string) string, m *Mutation) error {
+	def, ok := v.schema.EdgeTypeByID(m.Type)
 	if !ok {
 		return Invalidf(field("type"), "an edge type declared in the schema", "unknown edge type %d", m.Type)
 	}
@@ -65,7 +65,7 @@ func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now i
 		return err
 	}
 
-	if err := validateTime(field("time"), m.Time, now); err != nil {
+	if err := v.validateEventTime(field("time"), m.Time, m.Single); err != nil {
 		return err
 	}
 	if err := validateAttributes(field, def, m); err != nil {
@@ -74,7 +74,7 @@ func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now i
 	if err := validateConflicts(field, def, m); err != nil {
 		return err
 	}
-	if err := s.validateConditions(field, def, m); err != nil {
+	if err := v.schema.validateConditions(field, def, m); err != nil {
 		return err
 	}
 	return validateEdgeQuota(field, def, m)
@@ -110,7 +110,7 @@ func normalizePartialUpdate(field func(string) string, m *Mutation) error {
 // ValidateAttributes checks the labels, expiry and properties of an add with the given time and Props.
 func (d *EdgeTypeDef) ValidateAttributes(edgeTime int64, props []byte) error {
 	add := Mutation{Op: OpAdd, Time: edgeTime, Props: props}
-	return validateAttributes(func(name string) string { return name }, d, &add)
+	return validateAttributes(relativeField, d, &add)
 }
 
 // validateAttributes checks the labels, expiry and properties of m against its edge type.

@@ -20,11 +20,19 @@ func ValidateID(field string, id uint64) error {
 // validateTime rejects an edge time t that is negative or too far in the future. Both t and now are
 // in Unix microseconds.
 func validateTime(field string, t, now int64) error {
-	if t < 0 || t > now+maxClockAhead {
-		return Invalidf(field, "microseconds since 1970, at most 5 minutes in the future, or 0 for now",
-			"time %d is out of range", t)
+	if t < 0 || IsTooFarAhead(t, now) {
+		return TimeRangeError(field, t)
 	}
 	return nil
+}
+
+// IsTooFarAhead reports whether the time t of a write is further in the future than a client's clock may be.
+func IsTooFarAhead(t, now int64) bool { return t > now+maxClockAhead }
+
+// TimeRangeError returns the error for a time of a write that is negative or too far in the future.
+func TimeRangeError(field string, t int64) error {
+	return Invalidf(field, "microseconds since 1970, at most 5 minutes in the future, or 0 for now",
+		"time %d is out of range", t)
 }
 
 // These Unix microseconds bound the times that are plausible. A present-day time in seconds or

@@ -256,6 +256,10 @@ func (f *fakeBackend) NowMicros() int64     { return time.Now().UnixMicro() }
 
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
+func (f *fakeBackend) NewWriteValidator(s *graph.Schema) (graph.WriteValidator, error) {
+	return graph.NewMetadata(f.Owners(), nil, time.Now).NewWriteValidator(s)
+}
+
 func (f *fakeBackend) Status() []replica.Status {
 	return []replica.Status{
 		{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}},

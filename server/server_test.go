@@ -310,8 +310,9 @@ func TestCountersRoundTrip(t *testing.T) {
 	if info := wantError(t, err, codes.OutOfRange, "OVERFLOW", "increment.delta"); info.Metadata["limit"] == "" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
+	expireAt := time.Now().Add(time.Hour).UnixMicro()
 	batch, err := r.counters.BatchIncrBy(ctx, &pb.BatchIncrByRequest{Increments: []*pb.Increment{
-		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1, ExpireAt: 99}, {Counter: views, Delta: math.MaxInt64},
+		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1, ExpireAt: expireAt}, {Counter: views, Delta: math.MaxInt64},
 		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
 	}})
 	if err != nil || batch.Results[0].Value != 1 || batch.ErrorAt(1).GetReason() != "OVERFLOW" ||
@@ -325,7 +326,7 @@ func TestCountersRoundTrip(t *testing.T) {
 		t.Fatalf("all metrics: %v, %v", get, err)
 	}
 	get, err = r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: "k"}})
-	if err != nil || get.Counters[0].ExpireAt != 99 {
+	if err != nil || get.Counters[0].ExpireAt != expireAt {
 		t.Fatalf("expiring counter: %v, %v", get, err)
 	}
 	get, err = r.counters.Get(ctx, &pb.GetCounterRequest{Counter: views, Metrics: []string{"shares"}})

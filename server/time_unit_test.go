@@ -19,11 +19,16 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 	var at int64
 	var allow bool
 	edge := func() *pb.Edge { return &pb.Edge{Src: user(1), Type: "like", Dst: note(1), Time: at} }
-	batch := func() []*pb.Mutation {
-		return []*pb.Mutation{
-			{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"},
+	batch := func() *pb.MutateEdgesResponse {
+		all := []pb.EdgeField{pb.EdgeField_ALL_FIELDS}
+		resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Allow1970: allow, Mutations: []*pb.Mutation{
 			{Op: pb.MutationOp_UPSERT, Type: "like", SrcId: "1", DstId: "3", Time: at},
+			{Op: pb.MutationOp_UPDATE, Type: "like", SrcId: "1", DstId: "3", Time: at, UpdateMask: all},
+		}})
+		if err != nil {
+			t.Fatalf("batch with time %d: %v", at, err)
 		}
+		return resp
 	}
 	since := func() *pb.Window { return &pb.Window{Since: &at, Allow1970: allow} }
 	until := func() *pb.Window { return &pb.Window{Until: &at, Allow1970: allow} }
@@ -41,16 +46,8 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 			req.Edge.Properties = map[string]string{"k": "v"} // The update needs a field even if the time is 0.
 			return errorOnly(r.graph.UpdateEdge(ctx, req))
 		}},
-		{"mutations[1].time", func() error {
-			ms := batch()
-			ms[1].Op, ms[1].UpdateMask = pb.MutationOp_UPDATE, []pb.EdgeField{pb.EdgeField_ALL_FIELDS}
-			return errorOnly(r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms, Allow1970: allow}))
-		}},
 		{"edge.time", func() error {
 			return errorOnly(r.graph.ToggleEdge(ctx, &pb.ToggleEdgeRequest{Edge: edge(), Allow1970: allow}))
-		}},
-		{"mutations[1].time", func() error {
-			return errorOnly(r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: batch(), Allow1970: allow}))
 		}},
 		{"window.since", func() error {
 			return errorOnly(r.graph.CountEdges(ctx,
@@ -89,6 +86,10 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 		for _, c := range calls {
 			wantError(t, c.call(), codes.InvalidArgument, "INVALID_FIELD", c.field)
 		}
+
+		resp := batch()
+		wantInvalidItem(t, resp.GetErrors(), 0, "time")
+		wantInvalidItem(t, resp.GetErrors(), 1, "time")
 	}
 	open := &pb.Window{Since: new(int64(math.MinInt64)), Until: new(int64(math.MaxInt64))}
 	count, err := r.graph.CountEdges(ctx, &pb.CountEdgesRequest{
@@ -103,6 +104,9 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 			if err := c.call(); err != nil {
 				t.Errorf("call %d with time %d: %v", i, at, err)
 			}
+		}
+		if failures := batch().GetErrors(); len(failures) > 0 {
+			t.Errorf("batch with time %d: %v", at, failures)
 		}
 	}
 }

@@ -119,24 +119,16 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"batch, no op", batch(good, &pb.Mutation{Type: "like", SrcId: "1", DstId: "2"}), "mutations[1].op"},
 		{"batch, unknown type", batch(good, good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "x"}), "mutations[2].type"},
 		{
-			"batch, missing id", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: "2"}),
-			"mutations[1].src_id",
+			"batch, mask of an add",
+			batch(good, &pb.Mutation{
+				Op: pb.MutationOp_ADD, Type: "like", UpdateMask: []pb.EdgeField{pb.EdgeField_TIME},
+			}), "mutations[1].update_mask",
 		},
 		{
-			"batch, properties",
-			batch(&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", Properties: map[string]string{"": "x"}}),
-			"mutations[0].properties",
-		},
-		{
-			"delete with a time",
-			batch(good, &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Time: 5}),
-			"mutations[1].time",
-		},
-		{
-			"delete with properties",
-			batch(&pb.Mutation{
-				Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"},
-			}), "mutations[0].properties",
+			"batch, unknown type of a condition",
+			batch(&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "x"}, &pb.Mutation{
+				Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2", Conditions: []*pb.Condition{{Type: "x"}},
+			}), "mutations[1].conditions[0].type",
 		},
 		{"no src_ids", has(nil, []uint64{1}), "src_ids"},
 		{"mismatched src_ids", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},

@@ -64,3 +64,49 @@ func (w *Writer) checkExpiry(slot graph.Slot, expireAt int64) error {
 		"the log of shard %d is %s the cluster time; correct the nodes' clocks and run `liana cluster reset-clock`",
 		r.ID, clock.Describe(lead))
 }
+
+// checkEdgeTimes calls checkFutureTime for each mutation whose time is too far ahead.
+func (w *Writer) checkEdgeTimes(schema *graph.Schema, mutations []graph.Mutation) error {
+	now := w.meta.NowMicros()
+	for i := range mutations {
+		m := &mutations[i]
+		if !graph.IsTooFarAhead(m.Time, now) {
+			continue
+		}
+
+		def, _ := schema.EdgeTypeByID(m.Type)
+		if err := w.checkFutureTime(graph.SlotOf(def.ForwardList(m.Src).Vertex), m.Time); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkCounterTimes is like checkEdgeTimes for edits.
+func (w *Writer) checkCounterTimes(edits []graph.CounterEdit) error {
+	now := w.meta.NowMicros()
+	for i := range edits {
+		e := &edits[i]
+		if !graph.IsTooFarAhead(e.Time, now) {
+			continue
+		}
+
+		if err := w.checkFutureTime(e.Counter.Slot(), e.Time); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkFutureTime rejects a time that is too far ahead if the slot's shard would accept it. That is so between the
+// moments at which this node and the shard reach graph.FutureTimesLevel.
+func (w *Writer) checkFutureTime(slot graph.Slot, t int64) error {
+	r := w.replicas.Get(w.meta.ShardOf(slot))
+	if r == nil {
+		return nil // The write will not be proposed here.
+	}
+	if v := r.Views.Peek(); v != nil && v.FeatureLevel >= graph.FutureTimesLevel {
+		return nil
+	}
+	return graph.TimeRangeError("time", t)
+}

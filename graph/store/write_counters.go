@@ -19,6 +19,9 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 	if err := w.meta.ValidateEdits(edits); err != nil {
 		return nil, err
 	}
+	if err := w.checkCounterTimes(edits); err != nil {
+		return nil, err
+	}
 	if err := w.checkCounterExpiries(edits); err != nil {
 		return nil, err
 	}

@@ -40,6 +40,9 @@ func (w *Writer) Mutate(
 	if err := w.meta.NormalizeMutations(schema, mutations); err != nil {
 		return nil, nil, err
 	}
+	if err := w.checkEdgeTimes(schema, mutations); err != nil {
+		return nil, nil, err
+	}
 	if err := w.checkEdgeExpiries(schema, mutations); err != nil {
 		return nil, nil, err
 	}
@@ -272,6 +275,8 @@ func (c *mutateCall) rejection(shard uint32, i int, effect codec.MutationEffect)
 	case graph.RejectedTooOld:
 		def, _ := c.schema.EdgeTypeByID(m.Type)
 		return def.TooOldError()
+	case graph.RejectedFutureTime:
+		return graph.TimeRangeError("time", m.Time)
 	case graph.RejectedPastExpiry:
 		return graph.Invalidf("expire_at", "a future time in microseconds", "the time is in the past")
 	case graph.RejectedEarlyExpiry:

@@ -361,7 +361,40 @@ func (c *systemClient) mutateEdges() error {
 	if types == nil { // The other batches need no request ID.
 		ms = c.withConditions(ms)
 	}
-	return c.writeEdges(c.drawWrite(ms), c.sendBatch)
+	return c.writeEdges(c.drawWrite(ms), drawFrom[edgeSender](c.rng, c.sendBatch, c.sendBatch, c.sendAfterBadValues))
+}
+
+// sendAfterBadValues is like sendBatch, but starts the batch with two invalid mutations, which must not affect the
+// others. The first node rejects one of them, and a shard the other.
+func (c *systemClient) sendAfterBadValues(ctx context.Context, d *daemon, w edgeWrite) (edgeResponse, error) {
+	future := edgeMutation{op: pb.MutationOp_UPSERT, edge: w.mutations[0].edge}
+	future.src, future.dst = w.mutations[0].src, w.mutations[0].dst
+	future.value.time = c.s.started.Add(365 * 24 * time.Hour).UnixMicro()
+
+	withoutID := future
+	withoutID.src = &pb.Vertex{Type: future.src.Type}
+
+	bad := []edgeMutation{withoutID, future}
+	resp, err := d.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{
+		Mutations: c.encodeMutations(slices.Concat(bad, w.mutations)), Wait: w.wait, Token: c.token,
+		RequestId: w.requestID, AllowOld: w.mutations[0].allowOld,
+	})
+	if err != nil {
+		return edgeResponse{}, err
+	}
+
+	reported := len(resp.Errors)
+	resp.Errors = slices.DeleteFunc(resp.Errors, func(f *pb.ItemError) bool {
+		return int(f.Index) < len(bad) && f.Reason == "INVALID_FIELD"
+	})
+	results, err := batchResults(resp, nil)
+	if err != nil {
+		return edgeResponse{}, err
+	}
+
+	c.s.count("bad values in a batch")
+	return edgeResponse{results: results[len(bad):], token: resp.Token},
+		checkOneOf("invalid mutations", reported-len(resp.Errors), len(bad))
 }
 
 func (c *systemClient) sendBatch(ctx context.Context, d *daemon, w edgeWrite) (edgeResponse, error) {

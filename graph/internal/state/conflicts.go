@@ -88,6 +88,11 @@ func (md *metadata) isFromWrongClock(t int64) bool {
 	return t > md.clock.Now+maxTimeLead.Microseconds()
 }
 
+// rejectsAsFuture reports whether the shard must reject a write because of its time t.
+func (md *metadata) rejectsAsFuture(t int64) bool {
+	return md.featureLevel >= graph.FutureTimesLevel && graph.IsTooFarAhead(t, md.clock.Now)
+}
+
 // assignTime gives a time to a write that has none. Such a write happens after all that were applied before
 // it, so it wins against them even if their clients' clocks were ahead.
 func (ew *edgeWriter) assignTime(d *edgeDraft) error {

@@ -160,6 +160,10 @@ func (ew *edgeWriter) find(d *edgeDraft) (err error) {
 // mutate applies the rules of f's edge type to a mutation, and then changes the edge unless a rule forbids it. A
 // rejection is an effect, not an error, because an error stops the replica.
 func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.MutationEffect, err error) {
+	if ew.meta.rejectsAsFuture(mu.Time) {
+		return effectOf(graph.RejectedFutureTime, nil)
+	}
+
 	// An edge that has expired stays stored until a sweep reaches it. The mutation must treat it as deleted.
 	if ew.mayBeOverdue(f) {
 		if err := ew.expire(f); err != nil {

@@ -42,74 +42,63 @@ type writeRequest interface {
 	identified
 }
 
-// decodeEditIDs sets the cause and the write ID of the edits of a request.
-func decodeEditIDs(req writeRequest, es []graph.CounterEdit) error {
-	id, err := decodeWriteID(req)
-	if err != nil {
+// decodeEditID sets the cause and the write ID of the only edit of a request.
+func decodeEditID(req writeRequest, e *graph.CounterEdit) (err error) {
+	if e.ID, err = decodeWriteID(req); err != nil {
 		return err
 	}
-
-	var cause graph.Cause
 	if req, ok := req.(withCause); ok {
-		if cause, err = decodeCause(req); err != nil {
-			return err
-		}
+		e.Cause, err = decodeCause(req)
 	}
-
-	// The edits of a request share its ID. The ordinal gives each its own saved result for a retry.
-	for i := range es {
-		es[i].Cause = cause
-		es[i].ID = id
-		es[i].ID.Ordinal = uint32(i)
-	}
-	return nil
+	return err
 }
 
 func (s *counterService) BatchIncrBy(ctx context.Context, req *pb.BatchIncrByRequest) (*pb.BatchIncrByResponse, error) {
-	if len(req.GetIncrements()) > graph.MaxBatch {
-		return nil, batchSizeError("increments", len(req.GetIncrements()))
-	}
-	es := make([]graph.CounterEdit, len(req.GetIncrements()))
-	for i, p := range req.GetIncrements() {
-		es[i] = decodeIncrement(p)
-	}
-
 	session, err := s.sessions.write(req.GetToken())
 	if err != nil {
 		return nil, err
 	}
-	if err := decodeEditIDs(req, es); err != nil {
+	id, err := decodeWriteID(req)
+	if err != nil {
+		return nil, err
+	}
+	cause, err := decodeCause(req)
+	if err != nil {
 		return nil, err
 	}
 
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		sc = sc.creating(true)
-		for i, p := range req.GetIncrements() {
-			if es[i].Counter, err = sc.decodeWritableCounter("counter", p.GetCounter()); err != nil {
-				// Format the field path only on failure.
-				_, err = sc.decodeWritableCounter(elementPath("increments", i)+".counter", p.GetCounter())
+	increments := req.GetIncrements()
+	ctx, batch, err := decodeItems(ctx, s.ids, "increments", len(increments),
+		func(sc schemaCodec, v graph.WriteValidator, i int, out *graph.CounterEdit) (err error) {
+			*out = decodeIncrement(increments[i])
+			out.Cause = cause
+
+			// The increments share the request's ID. The ordinal gives each its own saved result for a retry.
+			out.ID = id
+			out.ID.Ordinal = uint32(i)
+
+			ref := increments[i].GetCounter()
+			out.Counter, err = sc.creating(true).decodeWritableCounter("counter", ref)
+			if errors.Is(err, graph.ErrDerived) { // It is no InvalidError, so its path cannot be completed later.
+				_, err = sc.decodeWritableCounter(elementPath("increments", i)+".counter", ref)
+			}
+			if err != nil {
 				return err
 			}
-		}
-		return nil
-	}, func(md *graph.Metadata) error { return incrementsFields.rename(md.ValidateEdits(es)) })
+			return v.ValidateEdit(out)
+		})
 	if err != nil {
 		return nil, err
 	}
-	if len(es) == 0 {
-		return &pb.BatchIncrByResponse{Token: session.extend(ctx, nil), Hint: s.hints.forAll()}, nil
-	}
 
-	results, err := s.backend.EditCounters(ctx, es)
+	results, err := s.applyEdits(ctx, batch.valid)
 	if err != nil {
-		return nil, incrementsFields.rename(err)
+		return nil, err
 	}
-	token := graph.EditsToken(es, results)
+	token := graph.EditsToken(batch.valid, results)
 
-	usedCurrentSchema := func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }
-	if !slices.ContainsFunc(results, usedCurrentSchema) {
-		return nil, graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
-	}
+	failed := func(err error) graph.EditResult { return graph.EditResult{Err: err} }
+	results = withInvalidItems(results, batch.invalid, failed)
 
 	resp := &pb.BatchIncrByResponse{
 		Results: make([]*pb.IncrementResult, len(results)),
@@ -123,6 +112,24 @@ func (s *counterService) BatchIncrBy(ctx context.Context, req *pb.BatchIncrByReq
 		}
 	}
 	return resp, nil
+}
+
+// applyEdits applies the valid increments of a batch, if it has any. An error means that none was applied.
+func (s *counterService) applyEdits(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	if len(es) == 0 {
+		return nil, nil
+	}
+
+	results, err := s.backend.EditCounters(ctx, es)
+	if err != nil {
+		return nil, incrementsFields.rename(err)
+	}
+
+	usedCurrentSchema := func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }
+	if !slices.ContainsFunc(results, usedCurrentSchema) {
+		return nil, graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
+	}
+	return results, nil
 }
 
 // decodeIncrement decodes all fields of p except its counter.

@@ -17,6 +17,8 @@ import (
 type idCodec struct {
 	schema schemaFunc
 	dict   *dictionary.Dictionary
+	// newValidator serves decodeItems, which must validate an item before it adds its IDs to the dictionary.
+	newValidator func(*graph.Schema) (graph.WriteValidator, error)
 }
 
 // read resolves the vertex IDs of a read request to internal IDs. It passes a codec to the decode

@@ -21,9 +21,6 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	if err != nil {
 		return nil, err
 	}
-	if err := validateTimeUnits(req.GetMutations(), req.GetAllow1970()); err != nil {
-		return nil, err
-	}
 
 	wait, err := decodeWait(req.GetWait())
 	if err != nil {
@@ -62,20 +59,6 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	return resp, nil
 }
 
-func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
-	for i, m := range batch {
-		mask := m.GetUpdateMask()
-		namesTime := slices.Contains(mask, pb.EdgeField_TIME) || slices.Contains(mask, pb.EdgeField_ALL_FIELDS)
-		if len(mask) > 0 && !namesTime {
-			continue // The time is ignored.
-		}
-		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil {
-			return graph.PrefixField(elementPath("mutations", i), err)
-		}
-	}
-	return nil
-}
-
 // withCause is a request that can state the cause of its changes.
 type withCause interface {
 	GetCause() pb.Cause
@@ -98,18 +81,46 @@ func decodeCause(req withCause) (graph.Cause, error) {
 func (s *graphService) mutateBatch(
 	ctx context.Context, req *pb.MutateEdgesRequest, id graph.WriteID, wait graph.Wait,
 ) ([]graph.MutationResult, *graph.Token, error) {
-	var ms []graph.Mutation
-	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ms, err = decodeMutations(sc, req.GetMutations(), id, req.GetAllowOld())
-		if err != nil {
-			return err
-		}
-		return s.applyBatchOptions(sc, ms, req)
-	}, func(md *graph.Metadata) error {
-		return md.NormalizeMutations(md.Schema(), ms)
-	})
+	cause, err := decodeCause(req)
 	if err != nil {
 		return nil, nil, err
+	}
+
+	ctx, batch, err := decodeItems(ctx, s.ids, "mutations", len(req.GetMutations()),
+		func(sc schemaCodec, v graph.WriteValidator, i int, out *graph.Mutation) error {
+			*out = graph.Mutation{ID: id, Cause: cause, AllowOld: req.GetAllowOld()}
+			out.ID.Ordinal = uint32(i)
+			if err := sc.decodeMutation(out, req.GetMutations()[i], req.GetAllow1970()); err != nil {
+				return err
+			}
+			return v.ValidateMutation(*out)
+		})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	if since := req.GetUnchangedSince(); since != "" {
+		err := watch.RequireUnchanged(batch.valid, since, batch.codec.Schema, s.sessions.issuer.Cluster)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+
+	results, token, err := s.applyMutations(ctx, batch.valid, wait)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	failed := func(err error) graph.MutationResult { return graph.MutationResult{Outcome: graph.Failed, Err: err} }
+	return withInvalidItems(results, batch.invalid, failed), token, nil
+}
+
+// applyMutations applies the valid mutations of a batch, if it has any.
+func (s *graphService) applyMutations(
+	ctx context.Context, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
+	if len(ms) == 0 {
+		return nil, nil, nil
 	}
 
 	results, token, err := s.backend.Mutate(ctx, ms, wait)
@@ -137,39 +148,8 @@ func reportItemError(ctx context.Context, log *slog.Logger, index int, err error
 	}
 }
 
-// applyBatchOptions handles the options that tools set for a whole batch.
-func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, req *pb.MutateEdgesRequest) error {
-	cause, err := decodeCause(req)
-	if err != nil {
-		return err
-	}
-	for i := range ms {
-		ms[i].Cause = cause
-	}
-
-	if req.GetUnchangedSince() != "" {
-		return watch.RequireUnchanged(ms, req.GetUnchangedSince(), sc.Schema, s.sessions.issuer.Cluster)
-	}
-	return nil
-}
-
-func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID, allowOld bool) ([]graph.Mutation, error) {
-	if len(batch) > graph.MaxBatch {
-		return nil, batchSizeError("mutations", len(batch))
-	}
-	ms := make([]graph.Mutation, len(batch))
-	for i, m := range batch {
-		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: id, AllowOld: allowOld}
-		ms[i].ID.Ordinal = uint32(i)
-		if err := sc.decodeMutation(&ms[i], m); err != nil {
-			return nil, graph.PrefixField(elementPath("mutations", i), err)
-		}
-	}
-	return ms, nil
-}
-
-// decodeMutation sets the fields of out whose conversion can fail.
-func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err error) {
+// decodeMutation sets the fields of out that differ between the mutations of a batch.
+func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation, allow1970 bool) (err error) {
 	if out.Op, err = decodeOp("op", m.GetOp()); err != nil {
 		return err
 	}
@@ -195,11 +175,18 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 		return graph.Invalidf("expire_at", "0 with DELETE", "use UPDATE to make an edge expire")
 	}
 
+	if !out.Keep.Has(graph.FieldTime) {
+		out.Time = m.GetTime()
+	}
+	if err := graph.ValidateTimeUnit("time", out.Time, allow1970); err != nil {
+		return err
+	}
 	if err := resolveDeleteTime(def, out, m.GetEdgeTime()); err != nil {
 		return err
 	}
 
 	out.Type = def.ID
+	out.Quota = decodeQuota(m.GetQuota())
 	sc = sc.creating(needsStableIDs(def, out))
 	if out.Props, err = decodeAttributes(m); err != nil {
 		return err

@@ -118,7 +118,7 @@ func (sc schemaCodec) decodeCounterWrite(req writeRequest, es []graph.CounterEdi
 	}
 
 	e.Single = true
-	if err := decodeEditIDs(req, es); err != nil {
+	if err := decodeEditID(req, e); err != nil {
 		return err
 	}
 

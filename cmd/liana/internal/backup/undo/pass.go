@@ -179,7 +179,7 @@ func (p *pass) admit(e *lostEdge) bool {
 	if !declared { // This is the preview of a drop.
 		return true
 	}
-	if i := def.IndexUnknownLabel(e.named.Labels, nil); i >= 0 { // The server would reject the whole batch.
+	if i := def.IndexUnknownLabel(e.named.Labels, nil); i >= 0 { // A preview must report the edge too.
 		p.reject(cli.FormatEdge(e.named), def.UnknownLabelError("labels", e.named.Labels[i]).Error())
 		return false
 	}

@@ -260,7 +260,7 @@ func (r *counterRows) field(role string) string {
 	return ""
 }
 
-// parse checks everything for which the server would reject a whole batch.
+// parse checks everything that the server would reject as invalid.
 func (r *counterRows) parse() (*load.CounterRow, error) {
 	ref, err := r.parseRef()
 	if err != nil {

@@ -130,7 +130,14 @@ func (v *verifier) writeRepairs(ctx context.Context, mismatches []mismatch, posi
 		return err
 	}
 
-	// A rejected mutation needs no handling, because its edge is compared again.
+	// No later attempt can write an invalid edge, so the user must learn why it still differs.
+	for _, failure := range resp.GetErrors() {
+		if failure.GetReason() == "INVALID_FIELD" {
+			return fmt.Errorf("the server rejects an edge of the source: %s", failure.GetMessage())
+		}
+	}
+
+	// Any other rejected mutation needs no handling, because its edge is compared again.
 	for i, outcome := range resp.GetOutcomes()[:min(len(mismatches), len(resp.GetOutcomes()))] {
 		id := mismatches[i].id
 		v.state(id).lost = outcome == lianav1.Outcome_UNCHANGED && v.types[id.typeIndex].def.ConflictWindow > 0
