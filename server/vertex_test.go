@@ -140,12 +140,39 @@ func TestJobsOfAListOfVertices(t *testing.T) {
 
 	for _, req := range []*pb.DeleteVertexRequest{
 		{Vertices: &pb.VertexBatch{Types: []string{"user"}, PackedIds: make([]uint64, graph.MaxBatch+1)}},
-		{Vertices: pb.NewVertexBatch(user(2), &pb.Vertex{Type: "user", Id: "x"})},
+		{Vertices: pb.NewVertexBatch(user(2), &pb.Vertex{Type: "unknown", Id: "1"})},
+		{Vertices: &pb.VertexBatch{Types: []string{"user", "user"}, Ids: []string{"1", "2", "3"}}},
+		{Vertices: &pb.VertexBatch{Types: []string{"user"}, Ids: []string{"1", "2"}, PackedIds: []uint64{1}}},
 		{Vertices: list, Vertex: user(2)},
 		{Vertices: &pb.VertexBatch{Types: []string{"unknown"}}},
 	} {
 		if _, err := r.graph.DeleteVertex(ctx, req); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("got %v for %d vertices, want InvalidArgument", err, req.Vertices.Len())
+		}
+	}
+}
+
+func TestBadIDFailsOnlyItsVertex(t *testing.T) {
+	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
+	addSocialGraph(t, r)
+
+	for _, list := range []*pb.VertexBatch{
+		pb.NewVertexBatch(&pb.Vertex{Type: "user", Id: "x"}, note(5), user(999)),
+		{Types: []string{"user"}, PackedIds: []uint64{graph.MaxID + 1, 2, 998}},
+	} {
+		job, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertices: list})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got := &pb.VertexJob{Rejected: job.Rejected, Unfinished: job.Unfinished, WithoutEdges: job.WithoutEdges}
+		want := &pb.VertexJob{
+			Rejected:     []*pb.RejectedVertex{{Index: 0, Reason: "INVALID_FIELD"}},
+			Unfinished:   []uint32{1, 2},
+			WithoutEdges: []uint32{2},
+		}
+		if !proto.Equal(got, want) {
+			t.Errorf("hiding {%v}: got {%v}, want {%v}", list, got, want)
 		}
 	}
 }

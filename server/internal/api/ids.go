@@ -229,9 +229,12 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 // decodeVertices decodes the request field "vertices". The caller must have checked its length.
 // The result reuses buf, which may be nil.
 func (sc schemaCodec) decodeVertices(buf []graph.Vertex, b *pb.VertexBatch) (vertices []graph.Vertex, err error) {
+	if err := checkVertexBatch(b); err != nil {
+		return nil, err
+	}
+
 	vertices = slices.Grow(buf[:0], b.Len())[:b.Len()]
-	switch types := b.GetTypes(); {
-	case len(types) == 1:
+	if types := b.GetTypes(); len(types) == 1 {
 		t, err := sc.decodeVertexType("vertices.types[0]", types[0])
 		if err != nil {
 			return nil, err
@@ -241,12 +244,6 @@ func (sc schemaCodec) decodeVertices(buf []graph.Vertex, b *pb.VertexBatch) (ver
 			vertices[i] = graph.Vertex{Type: t, ID: id}
 		}
 		return vertices, graph.PrefixField("vertices", err)
-	case len(b.GetPackedIds()) > 0:
-		return nil, graph.Invalidf("vertices.types", "one type for all packed_ids; use ids for several types",
-			"the list has %d types", len(types))
-	case len(types) != len(b.GetIds()):
-		return nil, graph.Invalidf("vertices.types", "one type, or one for each element of ids",
-			"the list has %d types", len(types))
 	}
 
 	for i := range vertices {
@@ -256,6 +253,24 @@ func (sc schemaCodec) decodeVertices(buf []graph.Vertex, b *pb.VertexBatch) (ver
 		}
 	}
 	return vertices, nil
+}
+
+// checkVertexBatch checks that the lists in the request field "vertices" fit together.
+func checkVertexBatch(b *pb.VertexBatch) error {
+	isPacked := len(b.GetPackedIds()) > 0
+	switch types := len(b.GetTypes()); {
+	case types == 1 && isPacked && len(b.GetIds()) > 0:
+		return graph.Invalidf("vertices.packed_ids", "ids or packed_ids", "cannot be combined with ids")
+	case types == 1:
+		return nil
+	case isPacked:
+		return graph.Invalidf("vertices.types", "one type for all packed_ids; use ids for several types",
+			"the list has %d types", types)
+	case types != len(b.GetIds()):
+		return graph.Invalidf("vertices.types", "one type, or one for each element of ids",
+			"the list has %d types", types)
+	}
+	return nil
 }
 
 // maxIntIDBytes is the length of the largest integer ID in decimal.

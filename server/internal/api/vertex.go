@@ -84,10 +84,42 @@ func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest
 func (s *graphService) changeVertices(
 	ctx context.Context, op graph.VertexOp, sel vertexSelection, writer *pb.WriterCall,
 ) (*pb.VertexJob, error) {
-	return s.runJobs(ctx, sel, writer, func(sc schemaCodec) ([]graph.JobRequest, error) {
-		create := op != graph.VertexUnhide || writer != nil
-		return sel.decode(sc.creating(create), graph.JobRequest{Op: op})
+	create := op != graph.VertexUnhide || writer != nil
+	if sel.list == nil {
+		return s.runJobs(ctx, sel, writer, func(sc schemaCodec) ([]graph.JobRequest, error) {
+			return sel.decode(sc.creating(create), graph.JobRequest{Op: op})
+		})
+	}
+
+	id, err := decodeWriter(writer)
+	if err != nil {
+		return nil, err
+	}
+	if err := sel.checkList(s.schema.codec()); err != nil {
+		return nil, err
+	}
+
+	ctx, batch, err := decodeItems(ctx, s.ids, "vertices", sel.list.Len(),
+		func(sc schemaCodec, _ graph.WriteValidator, i int, out *graph.JobRequest) (err error) {
+			*out = graph.JobRequest{Op: op}
+			out.Vertex, err = sc.creating(create).decodeVertex("vertex", sel.list.At(i))
+			return err
+		})
+	if err != nil {
+		return nil, err
+	}
+
+	results, err := s.sendJobs(ctx, batch.codec.Schema, id, batch.valid)
+	if err != nil {
+		return nil, err
+	}
+
+	results = withInvalidItems(results, batch.invalid, func(err error) graph.JobResult {
+		return graph.JobResult{Err: err}
 	})
+	job := encodeListJob(results)
+	job.WithoutEdges = indexesWithoutEdges(results)
+	return job, nil
 }
 
 // hasDroppedNamesake reports whether a vertex type has the name of a dropped one. An undo of that drop must know of
@@ -118,11 +150,8 @@ func (sel vertexSelection) decode(sc schemaCodec, req graph.JobRequest) (reqs []
 		return []graph.JobRequest{req}, err
 	}
 
-	if sel.one != nil {
-		return nil, graph.Invalidf("vertices", "vertex or vertices", "cannot be combined with vertex")
-	}
-	if n := sel.list.Len(); n > graph.MaxBatch {
-		return nil, batchSizeError("vertices", n)
+	if err := sel.checkList(sc); err != nil {
+		return nil, err
 	}
 	vertices, err := sc.decodeVertices(nil, sel.list)
 	if err != nil {
@@ -134,6 +163,27 @@ func (sel vertexSelection) decode(sc schemaCodec, req graph.JobRequest) (reqs []
 		reqs[i].Vertex = v
 	}
 	return reqs, nil
+}
+
+// checkList checks everything about a list of vertices except its IDs.
+func (sel vertexSelection) checkList(sc schemaCodec) error {
+	if sel.one != nil {
+		return graph.Invalidf("vertices", "vertex or vertices", "cannot be combined with vertex")
+	}
+	if n := sel.list.Len(); n > graph.MaxBatch {
+		return batchSizeError("vertices", n)
+	}
+	if err := checkVertexBatch(sel.list); err != nil {
+		return err
+	}
+
+	for i, name := range sel.list.GetTypes() {
+		if _, ok := sc.VertexType(name); !ok {
+			_, err := sc.decodeVertexType(elementPath("vertices.types", i), name)
+			return err
+		}
+	}
+	return nil
 }
 
 // runJobs runs the operations that decode returns, except on vertices with an unknown string ID. decode must
@@ -160,6 +210,24 @@ func (s *graphService) runJobs(
 		return nil, err
 	}
 
+	results, err := s.sendJobs(ctx, schema, id, reqs)
+	if err != nil {
+		return nil, err
+	}
+
+	if sel.list != nil {
+		return encodeListJob(results), nil
+	}
+	if results[0].Err != nil {
+		return nil, results[0].Err
+	}
+	return encodeVertexJob(sel.one, results[0].Job), nil
+}
+
+// sendJobs passes reqs to the backend, except those with an unknown string ID. It returns one result for each of reqs.
+func (s *graphService) sendJobs(
+	ctx context.Context, schema *graph.Schema, id graph.WriteID, reqs []graph.JobRequest,
+) ([]graph.JobResult, error) {
 	var known []graph.JobRequest
 	var indexes []int // of known in reqs
 	caller, _ := ctx.Value(callerKey{}).(string)
@@ -190,17 +258,7 @@ func (s *graphService) runJobs(
 		}
 	}
 
-	if sel.list != nil {
-		job := encodeListJob(results)
-		if len(reqs) > 0 && reqs[0].Op != graph.VertexGet {
-			job.WithoutEdges = indexesWithoutEdges(results)
-		}
-		return job, nil
-	}
-	if results[0].Err != nil {
-		return nil, results[0].Err
-	}
-	return encodeVertexJob(sel.one, results[0].Job), nil
+	return results, nil
 }
 
 // isJobConflict reports whether err rejects one vertex for all attempts of a call, and leaves the others unaffected.

@@ -21,7 +21,7 @@ func isBadValue(err error) bool {
 
 	switch name, _, _ := strings.Cut(invalid.Field, "["); name {
 	case "op", "type", "src_type", "dst_type", "update_mask", "conditions", "edge_time",
-		"counter", "counter.metric", "counter.vertex.type":
+		"counter", "counter.metric", "counter.vertex.type", "vertex.type":
 		return false
 	}
 	return true
