@@ -14,9 +14,11 @@ type ManyQuery struct {
 	Lists  []graph.ListKey // 1 to MaxManyLists; each stands for all of its variants
 	Window graph.Window    // applies to Lists
 	Limit  int             // members per list: 1 to MaxManyMembers, or 0 for DefaultManyMembers
-	// MaxEdges limits the edges read and is divided evenly among Lists: 1 to MaxSetEdges, or 0 for
-	// DefaultSetEdges.
+	// MaxEdges limits the edges read: 1 to MaxSetEdges, or 0 for DefaultSetEdges. It is divided among the Lists that
+	// need it, and each of those gets at least one edge.
 	MaxEdges int
+	// IncludeCounts requests the size of each intersection. The query then cannot stop after Limit members.
+	IncludeCounts bool
 }
 
 // Limits of a ManyQuery.
@@ -34,6 +36,10 @@ type ManyResult struct {
 	Members []SetMember
 	// More is true if a limit may have truncated Members. Use Combine to page through the full intersection.
 	More bool
+	// Count is the size of the intersection, or a lower bound if LimitReached is true. Both are set only if the query
+	// has IncludeCounts.
+	Count        int
+	LimitReached bool
 }
 
 // IntersectMany returns one result for each of q.Lists, and a consistency token.
@@ -52,7 +58,7 @@ func IntersectMany(
 		a:             a,
 		lists:         lists,
 		results:       make([]ManyResult, len(lists)),
-		budget:        max(1, q.MaxEdges/len(lists)),
+		budget:        q.MaxEdges,
 	}
 
 	short, long, err := m.partition(ctx)
@@ -76,7 +82,8 @@ type multiIntersection struct {
 	lists   []operand
 	q       ManyQuery
 	results []ManyResult
-	budget  int // maximum number of edges to read from each scanned list
+	share   int // maximum number of edges to read from each short list
+	budget  int // edges that remain for the long lists
 }
 
 // partition divides the indexes of m.lists into two groups: the lists that are shorter than the query's
@@ -92,17 +99,38 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 		return nil, nil, err
 	}
 
+	// Scanning the shorter of two lists completes their intersection.
+	needs := make([]uint64, len(counts))
+	for i, n := range counts {
+		needs[i] = min(n, a[0])
+	}
+	m.share = fairShare(m.budget, needs)
+
 	for i, n := range counts {
 		switch {
-		case n == 0 || a[0] == 0:
-		case n < a[0] && n <= uint64(m.budget):
+		case needs[i] == 0:
+		case n < a[0] && n <= uint64(m.share):
 			short = append(short, i)
+			m.budget -= int(n)
 		default:
 			long = append(long, i)
 		}
 	}
 
 	return short, long, nil
+}
+
+// fairShare returns the most that one consumer may take from budget, if those that need less leave the rest to the
+// others. The result is at least 1.
+func fairShare(budget int, needs []uint64) int {
+	remaining := budget
+	for i, need := range slices.Sorted(slices.Values(needs)) {
+		if share := remaining / (len(needs) - i); need > uint64(share) {
+			return max(1, share)
+		}
+		remaining -= int(need)
+	}
+	return budget
 }
 
 // driveByLists computes the intersections by scanning the lists at the given indexes and looking up
@@ -119,7 +147,9 @@ func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) err
 
 	for _, i := range indexes {
 		if m.results[i].More {
-			continue // The list has outgrown the budget, and its unread edges may match the newest edges of A.
+			// The list has outgrown its share, and its unread edges may match the newest edges of A.
+			m.markUnfinished(&m.results[i])
+			continue
 		}
 
 		inB := timesOf(edges[i])
@@ -134,7 +164,7 @@ func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) err
 	return nil
 }
 
-// readShort reads up to m.budget of the newest edges of each list whose index is in todo, using
+// readShort reads up to m.share of the newest edges of each list whose index is in todo, using
 // several requests if needed. The result is indexed like m.lists. readShort sets ManyResult.More
 // for each list that it did not read to the end.
 func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]listEntry, error) {
@@ -143,7 +173,7 @@ func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]list
 		reads := make([]graph.ListRead, len(todo))
 		for k, i := range todo {
 			reads[k] = m.lists[i].read(graph.NewestFirst, lastEdge(edges[i]),
-				min(graph.MaxRunEdges, m.budget-len(edges[i])))
+				min(graph.MaxRunEdges, m.share-len(edges[i])))
 		}
 
 		got := make([]graph.ListRun, len(todo))
@@ -158,7 +188,7 @@ func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]list
 		for k, i := range requested {
 			edges[i] = m.lists[i].appendEdges(edges[i], &got[k])
 			m.results[i].More = got[k].More
-			wantsMore := got[k].More && len(edges[i]) < m.budget
+			wantsMore := got[k].More && len(edges[i]) < m.share
 			if !got[k].Done || wantsMore {
 				todo = append(todo, i)
 			}
@@ -176,37 +206,61 @@ func lastEdge(edges []listEntry) *listEntry {
 }
 
 // driveByA computes the intersections by scanning the query's list A and looking up its vertices in
-// the lists at the given indexes.
+// the lists at the given indexes. Each lookup costs one edge of the budget. It overwrites indexes.
 func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
+	var from *listEntry
+	for {
+		edges, more, err := m.scan(ctx, &m.a, from, m.probeSize(len(indexes), from == nil))
+		if err != nil {
+			return err
+		}
+		if err := m.probe(ctx, edges, indexes); err != nil {
+			return err
+		}
+		if from = lastEdge(edges); !more || from == nil {
+			return nil
+		}
+
+		// A list that is known to have more members than fit leaves its part of the budget to the others.
+		m.budget -= len(edges) * len(indexes)
+		if !m.q.IncludeCounts {
+			indexes = slices.DeleteFunc(indexes, func(i int) bool { return m.results[i].More })
+		}
+
+		if m.budget < len(indexes) || m.isSatisfied(indexes) {
+			for _, i := range indexes {
+				m.markUnfinished(&m.results[i])
+			}
+			return nil
+		}
+	}
+}
+
+// probeSize returns how many edges of A the next round looks up in each of the given number of lists.
+func (m *multiIntersection) probeSize(lists int, isFirst bool) int {
+	share := m.budget / lists
+	if isFirst && lists > 1 && !m.q.IncludeCounts {
+		share /= 2 // The lists that fill early must have something left to give to the others.
+	}
+	return max(1, min(share, laterProbeEdges, graph.MaxSearches/lists))
+}
+
+// probe looks up edges of A in the lists at the given indexes, and adds the matches to their results.
+func (m *multiIntersection) probe(ctx context.Context, edges []listEntry, indexes []int) error {
 	lists := make([]operand, len(indexes))
 	for i, j := range indexes {
 		lists[i] = m.lists[j]
 	}
 
-	var from *listEntry
-	for budget := m.budget; ; {
-		edges, more, err := m.scan(ctx, &m.a, from, min(budget, laterProbeEdges, graph.MaxSearches/len(lists)))
-		if err != nil {
-			return err
-		}
-
-		found, err := m.find(ctx, edges, m.a.types, lists...)
-		if err != nil {
-			return err
-		}
-		for i, j := range indexes {
-			m.addMatches(&m.results[j], edges, found[i])
-		}
-
-		from = lastEdge(edges)
-		budget -= len(edges)
-		if !more || budget == 0 || from == nil || m.full(indexes) {
-			for _, j := range indexes {
-				m.results[j].More = m.results[j].More || more
-			}
-			return nil
-		}
+	found, err := m.find(ctx, edges, m.a.types, lists...)
+	if err != nil {
+		return err
 	}
+
+	for i, j := range indexes {
+		m.addMatches(&m.results[j], edges, found[i])
+	}
+	return nil
 }
 
 // addMatches appends a member to res for each edge of A whose vertex is a key of found. It sets
@@ -217,16 +271,30 @@ func (m *multiIntersection) addMatches(res *ManyResult, edges []listEntry, found
 		if !ok {
 			continue
 		}
-		if len(res.Members) == m.q.Limit {
+
+		left--
+		if len(res.Members) < m.q.Limit {
+			res.Members = append(res.Members, newMember(edges[i], t, true))
+		} else {
 			res.More = true
+		}
+
+		if m.q.IncludeCounts {
+			res.Count++
+		} else if res.More {
 			return
 		}
-		res.Members = append(res.Members, newMember(edges[i], t, true))
-		left--
 	}
 }
 
-// full reports whether every result at the given indexes has the maximum number of members.
-func (m *multiIntersection) full(indexes []int) bool {
-	return !slices.ContainsFunc(indexes, func(j int) bool { return len(m.results[j].Members) < m.q.Limit })
+// markUnfinished records that the query has not examined all candidates for res.
+func (m *multiIntersection) markUnfinished(res *ManyResult) {
+	res.More = true
+	res.LimitReached = m.q.IncludeCounts
+}
+
+// isSatisfied reports whether further matches could add nothing to the results at the given indexes.
+func (m *multiIntersection) isSatisfied(indexes []int) bool {
+	hasRoom := func(i int) bool { return len(m.results[i].Members) < m.q.Limit }
+	return !m.q.IncludeCounts && !slices.ContainsFunc(indexes, hasRoom)
 }

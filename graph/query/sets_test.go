@@ -150,7 +150,7 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 	for i := range 60 {
 		q := query.ManyQuery{
 			A: randomSide(g, query.Intersect), Window: graph.AllTime(), Limit: 1 + g.Rand.Intn(30),
-			MaxEdges: query.MaxSetEdges,
+			MaxEdges: query.MaxSetEdges, IncludeCounts: i%3 == 0,
 		}
 		if g.Rand.Intn(3) == 0 {
 			q.Window.Since = int64(g.Rand.Intn(2000))
@@ -166,6 +166,10 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 			want := modelSet(g, query.SetQuery{
 				Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window},
 			})
+			if q.IncludeCounts && (got[j].Count != len(want) || got[j].LimitReached) {
+				t.Fatalf("%+v, list %d: %+v, want the exact count %d", q, j, got[j], len(want))
+			}
+
 			more := len(want) > q.Limit
 			if more {
 				want = want[:q.Limit]
