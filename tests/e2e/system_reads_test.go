@@ -319,7 +319,7 @@ func (c *systemClient) intersectMany() error {
 	lists := shuffledCopy(c.rng, c.model.listsLike(b))
 	req := &pb.IntersectManyRequest{
 		A: a.operand(nil), Type: b.selector().Type, Direction: b.selector().Direction, Window: c.drawWindow(),
-		Limit: onePage,
+		Limit: onePage, IncludeCounts: true,
 	}
 	for _, l := range lists {
 		req.Vertices = req.Vertices.Append(l.vertex().ref())
@@ -329,8 +329,11 @@ func (c *systemClient) intersectMany() error {
 		resp, err := d.graph.IntersectMany(ctx, req)
 		first := v.peers(a, nil)
 		for i := 0; i < len(lists) && err == nil; i++ {
-			err = first.intersection(v.peers(lists[i], req.Window)).check(lists[i],
-				setMemberIDs(resp.GetResults()[i].GetMembers()))
+			result := resp.GetResults()[i]
+			err = errors.Join(
+				first.intersection(v.peers(lists[i], req.Window)).check(lists[i], setMemberIDs(result.GetMembers())),
+				checkOneOf(lists[i], result.GetCount(), int64(len(result.GetMembers()))),
+			)
 		}
 		return err
 	})

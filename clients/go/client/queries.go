@@ -52,6 +52,9 @@ type SetLimits struct {
 	Members int
 	// MaxEdges is the maximum number of edges that one call scans, up to 1,000,000 (default 100,000).
 	MaxEdges int
+	// IncludeCounts makes IntersectMany return the size of each intersection, for which it scans further. To count
+	// another set, use CountMembers.
+	IncludeCounts bool
 }
 
 // MemberPage is one page of a Combination.
@@ -120,6 +123,10 @@ type Intersection struct {
 	Members []Member
 	// More is true if there may be more members.
 	More bool
+	// Count is the size of the intersection, if the call sets SetLimits.IncludeCounts.
+	Count int64
+	// LimitReached is true if SetLimits.MaxEdges has ended the count, so that the intersection may be larger.
+	LimitReached bool
 }
 
 // IntersectMany computes one intersection of lists a and b for each of up to 1,000 vertices, using
@@ -138,18 +145,19 @@ func (c *Client) IntersectMany(
 	}
 
 	req := &pb.IntersectManyRequest{
-		A:         a.proto(),
-		Vertices:  vertexBatch(vertices),
-		Type:      b.Type,
-		Direction: direction(b.Incoming),
-		Window:    window(b.Since, b.Until, b.Allow1970),
-		Limit:     toInt32(limits.Members),
-		MaxEdges:  toInt32(limits.MaxEdges),
+		A:             a.proto(),
+		Vertices:      vertexBatch(vertices),
+		Type:          b.Type,
+		Direction:     direction(b.Incoming),
+		Window:        window(b.Since, b.Until, b.Allow1970),
+		Limit:         toInt32(limits.Members),
+		MaxEdges:      toInt32(limits.MaxEdges),
+		IncludeCounts: limits.IncludeCounts,
 	}
 
 	resp, err := read(ctx, c, c.graph.IntersectMany, req, &req.Consistency)
 	return convert(resp.GetResults(), func(r *pb.IntersectManyResult) Intersection {
-		return Intersection{fromMembers(r.Members), r.More}
+		return Intersection{fromMembers(r.Members), r.More, r.Count, r.LimitReached}
 	}), err
 }
 

@@ -74,7 +74,10 @@ EXERCISES = {
     "combine_lists": [call(lianadb.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9, page_token="p")],
     "members": [call(lianadb.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9)],
     "count_members": [call(lianadb.SetOp.DIFFERENCE, LIST, LIST, max_edges=9, page_token="p")],
-    "intersect_many": [call(LIST, "note", ids, "like", incoming=True, window=WINDOW, max_edges=9) for ids in ID_LISTS],
+    "intersect_many": [
+        call(LIST, "note", ids, "like", incoming=True, window=WINDOW, max_edges=9, include_counts=True)
+        for ids in ID_LISTS
+    ],
     "delete_vertex": [call(USER)],
     "hide_vertex": [call(USER)],
     "unhide_vertex": [call(USER)],

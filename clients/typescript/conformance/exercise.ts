@@ -80,6 +80,7 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   countMembers: (api, read) => [api.countMembers({ ...setQuery, ...read })],
   intersectMany: (api, read) => [
     api.intersectMany([note], { a: list, type: "like", direction: "IN", window, limit: 3, maxEdges: 9, ...read }),
+    api.intersectMany([note], { a: list, type: "like", includeCounts: true, ...read }),
   ],
   deleteVertex: (api) => [api.deleteVertex(user)],
   hideVertex: (api) => [api.hideVertex(user)],

@@ -435,9 +435,12 @@ type IntersectManyRequest struct {
 	// The maximum number of members per list, 1 to 1,000 (default 3). A response has at most 100,000
 	// members and 4 MiB in total.
 	Limit int32 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
-	// The maximum number of edges to scan across all lists, 1 to 1,000,000 (default 100,000).
-	MaxEdges      int32        `protobuf:"varint,7,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,8,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// The maximum number of edges to scan across all lists, 1 to 1,000,000 (default 100,000). A list
+	// needs at most its own length or that of A, whichever is less, and leaves the rest to the others.
+	MaxEdges    int32        `protobuf:"varint,7,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,8,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Also returns the size of each intersection. The scan then continues after `limit` members.
+	IncludeCounts bool `protobuf:"varint,9,opt,name=include_counts,json=includeCounts,proto3" json:"include_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -528,6 +531,13 @@ func (x *IntersectManyRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *IntersectManyRequest) GetIncludeCounts() bool {
+	if x != nil {
+		return x.IncludeCounts
+	}
+	return false
+}
+
 type IntersectManyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per vertex, in request order.
@@ -587,7 +597,11 @@ type IntersectManyResult struct {
 	// Sorted by their time in A, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
 	// True if a limit was reached and there may be more members. Use CombineLists to list them all.
-	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	// The size of the intersection, if the request sets include_counts.
+	Count int64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// True if max_edges has ended the count, so that the intersection may be larger.
+	LimitReached  bool `protobuf:"varint,4,opt,name=limit_reached,json=limitReached,proto3" json:"limit_reached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -636,6 +650,20 @@ func (x *IntersectManyResult) GetMore() bool {
 	return false
 }
 
+func (x *IntersectManyResult) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *IntersectManyResult) GetLimitReached() bool {
+	if x != nil {
+		return x.LimitReached
+	}
+	return false
+}
+
 var File_liana_v1_sets_proto protoreflect.FileDescriptor
 
 const file_liana_v1_sets_proto_rawDesc = "" +
@@ -670,7 +698,7 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x14\n" +
 	"\x05count\x18\x04 \x01(\x03R\x05count\x12#\n" +
-	"\rlimit_reached\x18\x05 \x01(\bR\flimitReached\"\xc8\x02\n" +
+	"\rlimit_reached\x18\x05 \x01(\bR\flimitReached\"\xef\x02\n" +
 	"\x14IntersectManyRequest\x12 \n" +
 	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x121\n" +
 	"\bvertices\x18\x02 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12\x12\n" +
@@ -679,13 +707,16 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x06window\x18\x05 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\x05R\x05limit\x12\x1b\n" +
 	"\tmax_edges\x18\a \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\b \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"f\n" +
+	"\vconsistency\x18\b \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12%\n" +
+	"\x0einclude_counts\x18\t \x01(\bR\rincludeCounts\"f\n" +
 	"\x15IntersectManyResponse\x127\n" +
 	"\aresults\x18\x01 \x03(\v2\x1d.liana.v1.IntersectManyResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"X\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x93\x01\n" +
 	"\x13IntersectManyResult\x12-\n" +
 	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more*L\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x03R\x05count\x12#\n" +
+	"\rlimit_reached\x18\x04 \x01(\bR\flimitReached*L\n" +
 	"\x05SetOp\x12\x16\n" +
 	"\x12SET_OP_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTERSECTION\x10\x01\x12\x0e\n" +

@@ -280,6 +280,9 @@ func (x *IntersectManyRequest) AppendWire(b []byte) (_ []byte, ok bool) {
 	if x.Consistency != nil {
 		b = onepass.AppendMessage(b, 66, x.Consistency, &ok)
 	}
+	if protowire.EncodeBool(x.IncludeCounts) != 0 {
+		b = onepass.AppendVarint(b, 72, protowire.EncodeBool(x.IncludeCounts))
+	}
 	return b, ok
 }
 
@@ -325,6 +328,8 @@ func (x *IntersectManyRequest) MergeWire(d *onepass.Decoder, b []byte) {
 				x.Consistency = new(Consistency)
 			}
 			x.Consistency.MergeWire(d, data)
+		case 72:
+			x.IncludeCounts = number != 0
 		default:
 			d.Failed = true
 		}
@@ -383,6 +388,12 @@ func (x *IntersectManyResult) AppendWire(b []byte) (_ []byte, ok bool) {
 	if protowire.EncodeBool(x.More) != 0 {
 		b = onepass.AppendVarint(b, 16, protowire.EncodeBool(x.More))
 	}
+	if uint64(x.Count) != 0 {
+		b = onepass.AppendVarint(b, 24, uint64(x.Count))
+	}
+	if protowire.EncodeBool(x.LimitReached) != 0 {
+		b = onepass.AppendVarint(b, 32, protowire.EncodeBool(x.LimitReached))
+	}
 	return b, ok
 }
 
@@ -405,6 +416,10 @@ func (x *IntersectManyResult) MergeWire(d *onepass.Decoder, b []byte) {
 			x.Members[len(x.Members)-1].MergeWire(d, data)
 		case 16:
 			x.More = number != 0
+		case 24:
+			x.Count = int64(number)
+		case 32:
+			x.LimitReached = number != 0
 		default:
 			d.Failed = true
 		}

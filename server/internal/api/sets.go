@@ -142,14 +142,22 @@ func (s *graphService) IntersectMany(
 	enc := s.ids.encoder(session.sc, len(results))
 	for _, r := range results {
 		n := session.sc.fittingMembers(r.Members, maxMemberBytes/len(results))
-		resp.Results = append(resp.Results,
-			&pb.IntersectManyResult{Members: enc.encodeMembers(r.Members[:n]), More: r.More || n < len(r.Members)})
+		resp.Results = append(resp.Results, &pb.IntersectManyResult{
+			Members:      enc.encodeMembers(r.Members[:n]),
+			More:         r.More || n < len(r.Members),
+			Count:        int64(r.Count),
+			LimitReached: r.LimitReached,
+		})
 	}
 	return resp, enc.flush(ctx)
 }
 
 func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query.ManyQuery, err error) {
-	q = query.ManyQuery{Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
+	q = query.ManyQuery{
+		Limit:         int(req.GetLimit()),
+		MaxEdges:      int(req.GetMaxEdges()),
+		IncludeCounts: req.GetIncludeCounts(),
+	}
 	if q.Window, err = decodeWindow(req.GetWindow()); err != nil {
 		return q, err
 	}

@@ -197,6 +197,7 @@ func (x *exerciser) queries(ctx context.Context, method string) {
 	case "intersectMany":
 		other := x.list
 		other.NeighborType = ""
+		limits.IncludeCounts = true
 		x.add(x.c.IntersectMany(ctx, x.list, other, []client.Vertex{x.vertex}, limits))
 
 	case "watch":

@@ -482,19 +482,24 @@ class _BaseClient:
     def intersect_many(
         self, a: EdgeList, type: str | Sequence[str], ids: Sequence[int | str], edge_type: str, *,
         incoming: bool = False, window: Window | None = None, limit: int = 3, max_edges: int | None = None,
+        include_counts: bool = False,
     ) -> Steps[list[Intersection]]:
         """Intersects `a` with a list of each of up to 1,000 vertices, and returns up to `limit` members for each.
 
-        `type` is as in `get_vertices`. The call scans up to `max_edges` edges, by default 100,000.
+        `type` is as in `get_vertices`. The call scans up to `max_edges` edges, by default 100,000. With
+        `include_counts`, it also returns the size of each intersection.
         """
         if len(ids) == 0:
             return []
         request = pb.IntersectManyRequest(
             a=to_edge_list(a, "a"), vertices=to_batch(type, ids), type=edge_type, direction=to_direction(incoming),
-            window=to_window(window), limit=limit, max_edges=max_edges,
+            window=to_window(window), limit=limit, max_edges=max_edges, include_counts=include_counts,
         )
         response = yield from self._call(rpc.IntersectMany, request)
-        return [Intersection([member_of(m) for m in result.members], result.more) for result in response.results]
+        return [
+            Intersection([member_of(m) for m in result.members], result.more, result.count, result.limit_reached)
+            for result in response.results
+        ]
 
     @_operation
     def traverse(

@@ -284,10 +284,15 @@ class MemberCount:
 
 @dataclass(slots=True)
 class Intersection:
-    """The newest members of an intersection. `more` is true if a limit was reached."""
+    """The newest members of an intersection. `more` is true if a limit was reached.
+
+    `count` is the size of the intersection if the call sets `include_counts`. It is a lower bound if `limit_reached`.
+    """
 
     members: list[SetMember]
     more: bool
+    count: int = 0
+    limit_reached: bool = False
 
 
 @dataclass(slots=True)

@@ -3,8 +3,10 @@ package data
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -60,7 +62,8 @@ vertices for the second list, each of their lists is intersected with the first.
 		Example: `  liana query intersect user:42 follow note:7 like:in
   liana query intersect user:42 follow:in user:43 follow:in --count-only
   liana query intersect user:42 like user:43 like --neighbor-type comment
-  liana query intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
+  liana query intersect user:42 follow note:7 note:8 note:9 like:in --limit 5
+  liana query intersect user:42 follow user:7 user:8 follow:in --count-only`,
 		Args: cobra.MinimumNArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 4 {
@@ -239,9 +242,6 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	if flags.pageToken != "" {
 		return cli.Usagef("--page-token cannot be used with more than two lists")
 	}
-	if flags.count {
-		return cli.Usagef("--count-only cannot be used with more than two lists")
-	}
 
 	a, b, err := flags.parseLists(args)
 	if err != nil {
@@ -253,20 +253,24 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	}
 
 	resp, err := env.Graph().IntersectMany(ctx, &lianav1.IntersectManyRequest{
-		A:           a,
-		Vertices:    lianav1.NewVertexBatch(vertices...),
-		Type:        b.Type,
-		Direction:   b.Direction,
-		Window:      b.Window,
-		Limit:       flags.limit,
-		MaxEdges:    flags.maxEdges,
-		Consistency: flags.consistency,
+		A:             a,
+		Vertices:      lianav1.NewVertexBatch(vertices...),
+		Type:          b.Type,
+		Direction:     b.Direction,
+		Window:        b.Window,
+		Limit:         flags.limit,
+		MaxEdges:      flags.maxEdges,
+		IncludeCounts: flags.count,
+		Consistency:   flags.consistency,
 	})
 	if err != nil {
 		return err
 	}
 	if err := checkResults(len(resp.GetResults()), len(vertices)); err != nil {
 		return err
+	}
+	if flags.count {
+		return printIntersectionCounts(env, vertices, resp)
 	}
 
 	return env.Out.Message(resp, func(w io.Writer) {
@@ -280,4 +284,24 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 			}
 		}
 	})
+}
+
+// printIntersectionCounts prints the size of the intersection for each vertex.
+func printIntersectionCounts(env *cli.Env, vertices []*lianav1.Vertex, resp *lianav1.IntersectManyResponse) error {
+	err := env.Out.Message(resp, func(w io.Writer) {
+		fmt.Fprintln(w, "LIST\tCOUNT")
+		for i, r := range resp.GetResults() {
+			bound := ""
+			if r.GetLimitReached() {
+				bound = "at least "
+			}
+			fmt.Fprintf(w, "%s\t%s%d\n", cli.FormatVertex(vertices[i]), bound, r.GetCount())
+		}
+	})
+
+	if err == nil && slices.ContainsFunc(resp.GetResults(), (*lianav1.IntersectManyResult).GetLimitReached) {
+		return &cli.ExitError{Code: cli.ExitPartial, Err: errors.New("some counts are incomplete, because they have " +
+			"reached the limit of scanned edges; raise --max-edges, or give fewer vertices")}
+	}
+	return err
 }

@@ -63,7 +63,7 @@ func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 		"query intersect user:1 follow note:7 note:8 like:in --page-token x",
 		"query union user:1 follow user:2 follow --since -1d",
 		"query union user:1 follow user:2 follow --count-only",
-		"query intersect user:1 follow note:7 note:8 like:in --count-only",
+		"query intersect user:1 follow note:7 note:8 like:in --count-only --limit 5",
 		"query intersect user:1 follow note:7 like:in --count-only --limit 5",
 	} {
 		clitest.Run(strings.Fields(line)...).Expect(t, clitest.ExitUsage, "--help")
@@ -119,6 +119,10 @@ func TestCountSaysWhenItReachesItsLimit(t *testing.T) {
 	run("-o json query difference"+lists+" --max-edges 1").
 		Prints(t, clitest.ExitPartial, `"count": "1"`, `"limit_reached": true`)
 	run("query difference user:1 follow user:1 follow:in --max-edges 1").Expect(t, clitest.ExitPartial, "incomplete")
+
+	const many = "query intersect user:1 follow user:1 user:5 follow --count-only --linearizable"
+	run(many).Prints(t, 0, "user:1  3\n", "user:5  0\n")
+	run(many+" --max-edges 2").Prints(t, clitest.ExitPartial, "user:1  at least 2\n", "user:5  0\n")
 
 	run("query traverse user:1 follow --max-edges 1").Expect(t, clitest.ExitPartial, "raise --max-edges")
 	run("query traverse user:1 follow --limit 1").Expect(t, 0, "raise --limit")

@@ -278,8 +278,8 @@ public class AsyncLiana {
         if (vertices.getIdsCount() + vertices.getPackedIdsCount() == 0) {
             return nothing();
         }
-        return start(GraphGrpc.getIntersectManyMethod(), query.request, r -> Protos.map(r.getResultsList(),
-                result -> new Intersection(Protos.map(result.getMembersList(), Member::fromProto), result.getMore())));
+        return start(GraphGrpc.getIntersectManyMethod(), query.request,
+                r -> Protos.map(r.getResultsList(), Intersection::fromProto));
     }
 
     public CompletableFuture<VertexJob> deleteVertex(Vertex vertex) {

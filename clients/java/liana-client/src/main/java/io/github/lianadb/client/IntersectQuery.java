@@ -36,6 +36,11 @@ public final class IntersectQuery {
         return new IntersectQuery(request.toBuilder().setLimit(limit));
     }
 
+    /** Also returns the size of each intersection. The scan then continues after the limit of members. */
+    public IntersectQuery withCounts() {
+        return new IntersectQuery(request.toBuilder().setIncludeCounts(true));
+    }
+
     /** Limits the edges to scan in all lists, from 1 to 1,000,000. The default is 100,000. */
     public IntersectQuery withMaxEdges(int maxEdges) {
         return new IntersectQuery(request.toBuilder().setMaxEdges(maxEdges));

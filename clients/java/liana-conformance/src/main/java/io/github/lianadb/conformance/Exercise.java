@@ -82,8 +82,8 @@ final class Exercise {
             case "combineLists" -> liana.combineLists(SET, 9, "page");
             case "countMembers" -> liana.countMembers(SET, "page");
             case "members" -> liana.members(SET).stream().findFirst();
-            case "intersectMany" -> liana.intersectMany(
-                    IntersectQuery.of(OPERAND, LIKES, List.of(NOTE)).between(TIME, LATER).withLimit(3).withMaxEdges(9));
+            case "intersectMany" -> liana.intersectMany(IntersectQuery.of(OPERAND, LIKES, List.of(NOTE))
+                    .between(TIME, LATER).withLimit(3).withMaxEdges(9).withCounts());
             case "deleteVertex" -> liana.deleteVertex(USER);
             case "hideVertex" -> liana.hideVertex(USER);
             case "unhideVertex" -> liana.unhideVertex(USER);
