@@ -2,7 +2,8 @@ package edgelist
 
 import "cmp"
 
-// Part is an input of Merge. Tag identifies the list and must be unique among the inputs.
+// Part is an input of Merge. Tag identifies the list. Several inputs may share a tag only if they have no neighbor
+// in common, and then count as one list.
 type Part struct {
 	List *List
 	Tag  uint16
@@ -13,6 +14,7 @@ type Part struct {
 type MergeIterator struct {
 	current mergeInput   // the input that holds the current edge
 	waiting []mergeInput // the other inputs, each positioned at an edge that was not returned yet
+	done    bool         // Query.Skip has passed all edges, or has failed
 	err     error
 }
 
@@ -41,7 +43,7 @@ func Merge(parts []Part, q Query, fromTag uint16) MergeIterator {
 		return m
 	}
 	if q.Skip > 0 && !m.distributeSkip(append(m.waiting, m.current), q.Skip) {
-		return MergeIterator{current: mergeInput{tag: m.current.tag}, err: m.err}
+		return MergeIterator{current: m.current, done: true, err: m.err}
 	}
 
 	inputs := m.waiting
@@ -108,7 +110,7 @@ func (m *MergeIterator) advance(in mergeInput) bool {
 
 // Next advances to the next edge. It returns false at the end or on an error.
 func (m *MergeIterator) Next() bool {
-	if m.current.Iterator == nil {
+	if m.current.Iterator == nil || m.done {
 		return false
 	}
 	if !m.advance(m.current) {
@@ -131,6 +133,9 @@ func (m *MergeIterator) Edge() Edge { return m.current.edge }
 
 // Tag identifies the list of the current edge or, after an error, the list that caused it.
 func (m *MergeIterator) Tag() uint16 { return m.current.tag }
+
+// List returns the list of the current edge or, after an error, the list that caused it.
+func (m *MergeIterator) List() *List { return m.current.list }
 
 // Err returns the error that stopped the iteration, if any.
 func (m *MergeIterator) Err() error { return m.err }

@@ -83,7 +83,14 @@ type ListQuery struct {
 	// merges one stored list per type, and orders otherwise equal edges by vertex type. NeighborTypes may
 	// change between pages.
 	NeighborTypes []VertexType
+	// IncludeHidden merges the hidden edges into the list. It needs ListOptionsLevel, and cannot be combined with
+	// Label.
+	IncludeHidden bool
 }
+
+// ListOptionsLevel is the feature level from which all nodes know ListQuery.IncludeHidden. An older node would ignore
+// it, and return a page that seems complete.
+const ListOptionsLevel = 2
 
 // ListPage is one page of a list. Next is the page token, which is empty on the last page. Token is
 // the consistency token.

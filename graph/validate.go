@@ -206,5 +206,9 @@ func NormalizeListQuery(q *ListQuery) error {
 	if q.Skip > 0 && q.PageToken != "" {
 		return Invalidf("skip", "0 if page_token is set", "got %d", q.Skip)
 	}
+	if q.IncludeHidden && q.Label != "" {
+		return Invalidf("include_hidden", "include_hidden or a label, but not both",
+			"hidden edges cannot be selected by label; omit the label")
+	}
 	return ValidateOrder(q.Order, q.Window)
 }

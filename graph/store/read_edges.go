@@ -131,7 +131,14 @@ func (tx *readTxn) readPage(
 		b.page.NeighborTypes = make([]graph.VertexType, 0, cap(b.page.Edges))
 	}
 
-	it := edgelist.Merge(parts, scan, uint16(fromType))
+	var hidden hiddenLists
+	if q.IncludeHidden {
+		if hidden, err = tx.openHidden(q.List, parts); err != nil {
+			return page, false, err
+		}
+	}
+
+	it := edgelist.Merge(hidden.appendParts(parts), scan, uint16(fromType))
 	for it.Next() {
 		if b.mayBeFull() {
 			if tag, err := b.fetchProps(); err != nil {
@@ -141,7 +148,12 @@ func (tx *readTxn) readPage(
 				break
 			}
 		}
-		b.add(it.Edge(), it.Tag())
+		b.add(hidden.decode(it.List(), it.Edge()), it.Tag())
+	}
+	if it.Err() != nil {
+		if l := hidden.find(it.List()); l != nil {
+			return page, false, tx.listError(it.Err(), l.key)
+		}
 	}
 	if err := tx.variantError(it.Err(), q.List, it.Tag()); err != nil {
 		return page, false, err
