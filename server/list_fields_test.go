@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"testing"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
@@ -21,6 +22,8 @@ func (r queryRecorder) ListEdges(_ context.Context, _ graph.ReadOptions, q graph
 	r.queries <- q
 	return graph.ListPage{Token: hookToken()}, nil
 }
+
+func (queryRecorder) FeatureLevel() uint32 { return graph.CurrentFeatureLevel }
 
 // A new filter needs a field in the request, a field in the query, and a line in the handler that connects them.
 func TestListEdgesCopiesEveryField(t *testing.T) {
@@ -40,19 +43,20 @@ edges:
 
 	// Each case changes one field of the request. The fields without a function are not part of the query.
 	changes := map[string]func(*pb.ListEdgesRequest){
-		"vertex":        func(r *pb.ListEdgesRequest) { r.Vertex = user(2) },
-		"type":          func(r *pb.ListEdgesRequest) { r.Type = "like" },
-		"direction":     func(r *pb.ListEdgesRequest) { r.Direction = pb.Direction_IN },
-		"order":         func(r *pb.ListEdgesRequest) { r.Order = pb.Order_OLDEST_FIRST },
-		"page_size":     func(r *pb.ListEdgesRequest) { r.PageSize = 2 },
-		"page_token":    func(r *pb.ListEdgesRequest) { r.PageToken = "next" },
-		"skip":          func(r *pb.ListEdgesRequest) { r.Skip = 1 },
-		"window":        func(r *pb.ListEdgesRequest) { r.Window = &pb.Window{Since: new(int64(1.7e15))} },
-		"neighbor_type": func(r *pb.ListEdgesRequest) { r.NeighborType = "comment" },
-		"label":         func(r *pb.ListEdgesRequest) { r.Label = "up" },
-		"omit_details":  func(r *pb.ListEdgesRequest) { r.OmitDetails = true },
-		"consistency":   nil,
-		"allow_packed":  nil,
+		"vertex":         func(r *pb.ListEdgesRequest) { r.Vertex = user(2) },
+		"type":           func(r *pb.ListEdgesRequest) { r.Type = "like" },
+		"direction":      func(r *pb.ListEdgesRequest) { r.Direction = pb.Direction_IN },
+		"order":          func(r *pb.ListEdgesRequest) { r.Order = pb.Order_OLDEST_FIRST },
+		"page_size":      func(r *pb.ListEdgesRequest) { r.PageSize = 2 },
+		"page_token":     func(r *pb.ListEdgesRequest) { r.PageToken = "next" },
+		"skip":           func(r *pb.ListEdgesRequest) { r.Skip = 1 },
+		"window":         func(r *pb.ListEdgesRequest) { r.Window = &pb.Window{Since: new(int64(1.7e15))} },
+		"neighbor_type":  func(r *pb.ListEdgesRequest) { r.NeighborType = "comment" },
+		"label":          func(r *pb.ListEdgesRequest) { r.Label = "up" },
+		"omit_details":   func(r *pb.ListEdgesRequest) { r.OmitDetails = true },
+		"include_hidden": func(r *pb.ListEdgesRequest) { r.IncludeHidden = true },
+		"consistency":    nil,
+		"allow_packed":   nil,
 	}
 
 	base := &pb.ListEdgesRequest{Vertex: user(1), Type: "rate", Direction: pb.Direction_OUT}
@@ -94,5 +98,20 @@ edges:
 		if !isSet[field.Name] {
 			t.Errorf("no field of ListEdgesRequest sets ListQuery.%s", field.Name)
 		}
+	}
+}
+
+// upgradingBackend is a cluster in which some nodes may still run the first release.
+type upgradingBackend struct{ *fakeBackend }
+
+func (upgradingBackend) FeatureLevel() uint32 { return graph.FirstFeatureLevel }
+
+func TestNewListOptionsWaitForTheFeatureLevel(t *testing.T) {
+	env := serveBackend(t, upgradingBackend{newFakeBackend()}, nil)
+	for field, req := range map[string]*pb.ListEdgesRequest{
+		"include_hidden": {Vertex: user(1), Type: "like", IncludeHidden: true},
+	} {
+		_, err := env.graph.ListEdges(testCtx(t), req)
+		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)
 	}
 }

@@ -32,6 +32,7 @@ func (s *callsServer) serveRead(ctx context.Context, req *peerv1.Request) (*peer
 			NeighborTypes: convertAll[graph.VertexType](r.GetNeighborTypes()),
 			Label:         r.GetLabel(),
 			OmitProps:     r.GetOmitProps(),
+			IncludeHidden: r.GetIncludeHidden(),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
 		return &peerv1.Response{
@@ -101,6 +102,7 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 		NeighborTypes: convertAll[uint32](q.NeighborTypes),
 		Label:         q.Label,
 		OmitProps:     q.OmitProps,
+		IncludeHidden: q.IncludeHidden,
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // ListEdges is the cached version of the router's ListEdges. It caches only the newest-first pages
-// that select no label.
+// that select no label and no hidden edges.
 func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	if page, ok := r.cachedPage(ctx, ro, q); ok {
 		if r.OnPageHit != nil && isSampled() {
@@ -24,7 +24,7 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 
 // cachedPage returns false if q is invalid or the cache cannot serve all of its lists.
 func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, bool) {
-	if r.bypassesCache(ro) {
+	if r.bypassesCache(ro) || q.IncludeHidden {
 		return graph.ListPage{}, false
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 )
 
 // The cache must either apply a field of a query, or leave the query to storage. A new field fails this test until
@@ -22,7 +23,8 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 	must(t, err)
 	def, _ := schema.EdgeType("rate")
 
-	router := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = schema }).Router()
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = schema })
+	router := node.Router()
 	storage := NewStorage(router)
 	follower := cache.NewLogFollower(storage, time.Hour, 0)
 	reader := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, follower))
@@ -36,7 +38,19 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 		labeled.Props = edgelist.Attributes{Labels: []string{"up"}}.Encode()
 		mutations = append(mutations, plain, labeled)
 	}
-	_, token, err := router.Mutate(t.Context(), mutations, graph.WaitBoth)
+	_, _, err = router.Mutate(t.Context(), mutations, graph.WaitBoth)
+	must(t, err)
+
+	// The newest edge of the first user is hidden.
+	hide := graph.JobRequest{Op: graph.VertexHide, Vertex: def.InverseList(6).Vertex}
+	_, err = storetest.VertexJob(t.Context(), router, hide)
+	must(t, err)
+	poll := polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
+	poll.Until(t, "the edge is hidden", func() bool { return !node.Has(def.ID, 1, 6) && !node.Has(def.ID, 2, 6) })
+	_, token, err := router.Mutate(t.Context(), []graph.Mutation{
+		{Op: graph.OpAdd, Type: def.ID, Src: 1, Dst: 7, Time: 1},
+		{Op: graph.OpAdd, Type: def.ID, Src: 2, Dst: 7, Time: 1},
+	}, graph.WaitBoth)
 	must(t, err)
 
 	options := graph.ReadOptions{Token: token}
@@ -66,6 +80,7 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 		"Label":         func(q *graph.ListQuery) { q.Label = "up" },
 		"NeighborTypes": func(q *graph.ListQuery) { q.NeighborTypes = []graph.VertexType{3} },
 		"OmitProps":     func(q *graph.ListQuery) { *q = bare },
+		"IncludeHidden": func(q *graph.ListQuery) { q.IncludeHidden = true },
 	}
 	for field := range reflect.TypeFor[graph.ListQuery]().Fields() {
 		t.Run(field.Name, func(t *testing.T) {

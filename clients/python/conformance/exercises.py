@@ -25,6 +25,7 @@ WRITE: Options = {**BATCH, "conditions": CONDITIONS, "return_count": True}
 FILTER: Options = {"incoming": True, "neighbor_type": "user", "window": WINDOW}
 PAGE: Options = {
     **FILTER, "label": "heart", "order": lianadb.Order.OLDEST_FIRST, "page_size": 5, "skip": 2, "omit_details": True,
+    "include_hidden": True,
 }
 INCREMENT: Options = {
     "delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order",

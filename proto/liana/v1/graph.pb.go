@@ -2333,7 +2333,10 @@ type ListEdgesRequest struct {
 	Label string `protobuf:"bytes,12,opt,name=label,proto3" json:"label,omitempty"`
 	// Leaves out the properties, labels and expiry of the edges. The page is then smaller, and the Redis
 	// cache can serve it even if they are long.
-	OmitDetails   bool `protobuf:"varint,13,opt,name=omit_details,json=omitDetails,proto3" json:"omit_details,omitempty"`
+	OmitDetails bool `protobuf:"varint,13,opt,name=omit_details,json=omitDetails,proto3" json:"omit_details,omitempty"`
+	// Also lists the edges that HideVertex has hidden, in their usual places. A hidden edge that is
+	// incoming or symmetric may lack its properties, labels and expiry. It cannot be combined with label.
+	IncludeHidden bool `protobuf:"varint,14,opt,name=include_hidden,json=includeHidden,proto3" json:"include_hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2455,6 +2458,13 @@ func (x *ListEdgesRequest) GetLabel() string {
 func (x *ListEdgesRequest) GetOmitDetails() bool {
 	if x != nil {
 		return x.OmitDetails
+	}
+	return false
+}
+
+func (x *ListEdgesRequest) GetIncludeHidden() bool {
+	if x != nil {
+		return x.IncludeHidden
 	}
 	return false
 }
@@ -4022,7 +4032,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"G\n" +
 	"\x17BatchCountEdgesResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xde\x03\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x85\x04\n" +
 	"\x10ListEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -4038,7 +4048,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	" \x01(\tR\fneighborType\x12!\n" +
 	"\fallow_packed\x18\v \x01(\bR\vallowPacked\x12\x14\n" +
 	"\x05label\x18\f \x01(\tR\x05label\x12!\n" +
-	"\fomit_details\x18\r \x01(\bR\vomitDetails\"\xb6\x01\n" +
+	"\fomit_details\x18\r \x01(\bR\vomitDetails\x12%\n" +
+	"\x0einclude_hidden\x18\x0e \x01(\bR\rincludeHidden\"\xb6\x01\n" +
 	"\x11ListEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +

@@ -1617,6 +1617,9 @@ func (x *ListEdgesRequest) AppendWire(b []byte) (_ []byte, ok bool) {
 	if protowire.EncodeBool(x.OmitDetails) != 0 {
 		b = onepass.AppendVarint(b, 104, protowire.EncodeBool(x.OmitDetails))
 	}
+	if protowire.EncodeBool(x.IncludeHidden) != 0 {
+		b = onepass.AppendVarint(b, 112, protowire.EncodeBool(x.IncludeHidden))
+	}
 	return b, ok
 }
 
@@ -1669,6 +1672,8 @@ func (x *ListEdgesRequest) MergeWire(d *onepass.Decoder, b []byte) {
 			x.Label = d.String(data)
 		case 104:
 			x.OmitDetails = number != 0
+		case 112:
+			x.IncludeHidden = number != 0
 		default:
 			d.Failed = true
 		}

@@ -2175,6 +2175,8 @@ type ListEdgesRequest struct {
 	NeighborTypes []uint32               `protobuf:"varint,7,rep,packed,name=neighbor_types,json=neighborTypes,proto3" json:"neighbor_types,omitempty"`
 	Label         string                 `protobuf:"bytes,8,opt,name=label,proto3" json:"label,omitempty"`
 	OmitProps     bool                   `protobuf:"varint,9,opt,name=omit_props,json=omitProps,proto3" json:"omit_props,omitempty"`
+	// Nodes that ignore this field run below graph.ListOptionsLevel.
+	IncludeHidden bool `protobuf:"varint,10,opt,name=include_hidden,json=includeHidden,proto3" json:"include_hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2268,6 +2270,13 @@ func (x *ListEdgesRequest) GetLabel() string {
 func (x *ListEdgesRequest) GetOmitProps() bool {
 	if x != nil {
 		return x.OmitProps
+	}
+	return false
+}
+
+func (x *ListEdgesRequest) GetIncludeHidden() bool {
+	if x != nil {
+		return x.IncludeHidden
 	}
 	return false
 }
@@ -5240,7 +5249,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"vertex_idsR\tneighborsR\x04keysR\tversioned\"p\n" +
 	"\x0eLookupResponse\x12\x18\n" +
 	"\aresults\x18\b \x01(\fR\aresultsJ\x04\b\x01\x10\x05J\x04\b\x06\x10\aJ\x04\b\a\x10\bR\x05foundR\x06valuesR\x05timesR\n" +
-	"propertiesR\aappliedR\achanged\"\xa0\x02\n" +
+	"propertiesR\aappliedR\achanged\"\xc7\x02\n" +
 	"\x10ListEdgesRequest\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
@@ -5252,7 +5261,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x0eneighbor_types\x18\a \x03(\rR\rneighborTypes\x12\x14\n" +
 	"\x05label\x18\b \x01(\tR\x05label\x12\x1d\n" +
 	"\n" +
-	"omit_props\x18\t \x01(\bR\tomitProps\"~\n" +
+	"omit_props\x18\t \x01(\bR\tomitProps\x12%\n" +
+	"\x0einclude_hidden\x18\n" +
+	" \x01(\bR\rincludeHidden\"~\n" +
 	"\bEdgePage\x12#\n" +
 	"\x05edges\x18\x01 \x03(\v2\r.peer.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12%\n" +

@@ -1619,6 +1619,9 @@ func (x *ListEdgesRequest) AppendWire(b []byte) (_ []byte, ok bool) {
 	if protowire.EncodeBool(x.OmitProps) != 0 {
 		b = onepass.AppendVarint(b, 72, protowire.EncodeBool(x.OmitProps))
 	}
+	if protowire.EncodeBool(x.IncludeHidden) != 0 {
+		b = onepass.AppendVarint(b, 80, protowire.EncodeBool(x.IncludeHidden))
+	}
 	return b, ok
 }
 
@@ -1665,6 +1668,8 @@ func (x *ListEdgesRequest) MergeWire(d *onepass.Decoder, b []byte) {
 			x.Label = d.String(data)
 		case 72:
 			x.OmitProps = number != 0
+		case 80:
+			x.IncludeHidden = number != 0
 		default:
 			d.Failed = true
 		}

@@ -13,6 +13,12 @@ import (
 )
 
 func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
+	if req.GetIncludeHidden() {
+		if err := s.requireListOptions("include_hidden"); err != nil {
+			return nil, err
+		}
+	}
+
 	var list edgeList
 	session, err := s.sessions.read(ctx, req, func(sc schemaCodec) (err error) {
 		list, err = decodeList(sc, req)
@@ -49,6 +55,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		Window:        window,
 		Label:         list.label,
 		OmitProps:     req.GetOmitDetails(),
+		IncludeHidden: req.GetIncludeHidden(),
 	})
 	if err != nil {
 		return nil, readFields.rename(err)
@@ -77,6 +84,16 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		return nil, err
 	}
 	return resp, enc.flush(ctx)
+}
+
+// requireListOptions refuses a field of ListEdgesRequest as long as some node may not know it.
+func (s *graphService) requireListOptions(field string) error {
+	level := s.backend.FeatureLevel()
+	if level >= graph.ListOptionsLevel {
+		return nil
+	}
+	return graph.Invalidf(field, fmt.Sprintf("a cluster at feature level %d", graph.ListOptionsLevel),
+		"the cluster is at feature level %d; upgrade all nodes, and wait for cluster.feature_level_delay", level)
 }
 
 // packedType returns the vertex type of a page's neighbors, and whether the packed form can represent them.

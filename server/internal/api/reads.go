@@ -10,6 +10,7 @@ import (
 
 type edgeReader interface {
 	ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
+	FeatureLevel() uint32
 }
 
 // readFields translates the field paths in the backend's validation errors to those of read requests.

@@ -132,6 +132,7 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		x.add(x.c.GetEdges(ctx, []client.Edge{x.edge}))
 	case "listEdges":
 		page := client.Page{Order: client.OldestFirst, Size: 1, Token: "page", Skip: 1, OmitDetails: true}
+		page.IncludeHidden = true
 		x.add(x.c.ListEdges(ctx, labeled, page))
 	case "edges":
 		x.add(first(x.c.Edges(ctx, labeled, client.OldestFirst)))

@@ -407,16 +407,17 @@ class _BaseClient:
     def list_edges(
         self, vertex: VertexLike, type: str, *, incoming: bool = False, label: str = "", neighbor_type: str = "",
         window: Window | None = None, order: Order = Order.NEWEST_FIRST, page_size: int = 100, skip: int = 0,
-        page_token: str = "", omit_details: bool = False,
+        page_token: str = "", omit_details: bool = False, include_hidden: bool = False,
     ) -> Steps[EdgePage]:
         """Returns one page of up to 10,000 edges. It starts either after `skip` edges or at `page_token`.
 
-        With `omit_details`, the edges have no properties, labels or expiry, which is faster.
+        With `omit_details`, the edges have no properties, labels or expiry, which is faster. With `include_hidden`,
+        the page also has the edges that `hide_vertex` has hidden. That cannot be combined with `label`.
         """
         request = pb.ListEdgesRequest(
             vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), label=label,
             neighbor_type=neighbor_type, window=to_window(window), order=order.name, page_size=page_size, skip=skip,
-            page_token=page_token, omit_details=omit_details, allow_packed=True,
+            page_token=page_token, omit_details=omit_details, include_hidden=include_hidden, allow_packed=True,
         )
         return edge_page_of((yield from self._call(rpc.ListEdges, request)), vertex_of(request.vertex))
 
@@ -424,13 +425,13 @@ class _BaseClient:
     def edges(
         self, vertex: VertexLike, type: str, *, incoming: bool = False, label: str = "", neighbor_type: str = "",
         window: Window | None = None, order: Order = Order.NEWEST_FIRST, page_size: int = 100, skip: int = 0,
-        omit_details: bool = False,
+        omit_details: bool = False, include_hidden: bool = False,
     ) -> Items[Edge]:
         """Iterates over the outgoing or incoming edges of a vertex. It reads each page when it is needed."""
         request = pb.ListEdgesRequest(
             vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), label=label,
             neighbor_type=neighbor_type, window=to_window(window), order=order.name, page_size=page_size, skip=skip,
-            omit_details=omit_details, allow_packed=True,
+            omit_details=omit_details, include_hidden=include_hidden, allow_packed=True,
         )
         return self._pages(rpc.ListEdges, request, lambda page: edge_page_of(page, vertex_of(request.vertex)).edges)
 

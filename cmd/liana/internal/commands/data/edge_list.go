@@ -23,6 +23,7 @@ const (
 type listFlags struct {
 	readFlags
 	in, oldest, byID, descending, all bool
+	includeHidden                     bool
 	limit                             int64
 	skip                              uint64
 	window                            cli.WindowFlags
@@ -44,8 +45,10 @@ func (f *listFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.all, "all", false, "list all edges")
 	cmd.Flags().Uint64Var(&f.skip, "skip", 0, "number of edges to skip")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
+	cmd.Flags().BoolVar(&f.includeHidden, "include-hidden", false, "also list the edges of hidden vertices")
 
 	cmd.MarkFlagsMutuallyExclusive("limit", "all")
+	cmd.MarkFlagsMutuallyExclusive("label", "include-hidden")
 	cmd.MarkFlagsMutuallyExclusive("skip", "page-token")
 	cmd.MarkFlagsMutuallyExclusive("oldest", "by-id")
 	cmd.MarkFlagsMutuallyExclusive("since", "by-id")
@@ -66,15 +69,16 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 	}
 
 	request := &lianav1.ListEdgesRequest{
-		Vertex:       vertex,
-		Type:         args[1],
-		Direction:    direction(f.in),
-		Order:        f.order(),
-		Skip:         f.skip,
-		PageToken:    f.pageToken,
-		NeighborType: f.neighborType,
-		Label:        f.label,
-		Consistency:  f.consistency,
+		Vertex:        vertex,
+		Type:          args[1],
+		Direction:     direction(f.in),
+		Order:         f.order(),
+		Skip:          f.skip,
+		PageToken:     f.pageToken,
+		NeighborType:  f.neighborType,
+		Label:         f.label,
+		IncludeHidden: f.includeHidden,
+		Consistency:   f.consistency,
 	}
 	request.Window, err = f.window.Window(time.Now())
 	return request, err
@@ -102,6 +106,7 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
   liana edge list user:42 like --oldest --since -30d
   liana edge list user:42 like --neighbor-type comment
   liana edge list user:1 bookmark --label travel
+  liana edge list user:42 published --include-hidden
   liana edge list note:7 like --in --all -o json`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -132,7 +132,7 @@ public class AsyncLiana {
         var request = ListEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setNeighborType(kind.neighborType()).setLabel(kind.label())
                 .setWindow(list.window()).setOrder(list.order().toProto()).setPageSize(pageSize)
-                .setOmitDetails(list.omitDetails()).setAllowPacked(true);
+                .setOmitDetails(list.omitDetails()).setIncludeHidden(list.includeHidden()).setAllowPacked(true);
         if (pageToken == null || pageToken.isEmpty()) {
             request.setSkip(list.skip());
         } else {
@@ -317,6 +317,7 @@ public class AsyncLiana {
         Protos.reject(!kind.label().isEmpty(), "label", "clearEdges");
         Protos.reject(!kind.neighborType().isEmpty(), "neighbor_type", "clearEdges");
         Protos.reject(list.skip() != 0, "skip", "clearEdges");
+        Protos.reject(list.includeHidden(), "include_hidden", "clearEdges");
         var request = ClearEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setSince(Protos.micros("since", list.since()))
                 .setUntil(Protos.micros("until", list.until())).build();
@@ -450,6 +451,7 @@ public class AsyncLiana {
     }
 
     private static CountEdgesRequest.Builder countRequest(EdgeList list) {
+        Protos.reject(list.includeHidden(), "include_hidden", "a count");
         ListKind kind = list.kind();
         return CountEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setNeighborType(kind.neighborType()).setLabel(kind.label())

@@ -67,7 +67,7 @@ final class Exercise {
             case "getEdge" -> liana.getEdge(EDGE);
             case "hasEdge" -> liana.hasEdge(EDGE);
             case "hasEdges" -> List.of(liana.hasEdges(List.of(EDGE)), liana.getEdges(List.of(EDGE)));
-            case "listEdges" -> liana.listEdges(LIST.withoutDetails(), 9, "page");
+            case "listEdges" -> liana.listEdges(LIST.withoutDetails().withHidden(), 9, "page");
             case "edges" -> liana.edges(LIST.withSkip(3)).stream().findFirst();
             case "countEdges" -> liana.countEdges(LIST);
             case "batchCountEdges" -> liana.batchCountEdges(List.of(NOTE), List.of(KIND), TIME, LATER);
