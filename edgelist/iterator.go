@@ -18,7 +18,8 @@ type Query struct {
 	// matching range, whereas one in ByID order scans and filters the whole list.
 	Since, Until int64
 
-	includeFrom bool // From is inclusive
+	// IncludeFrom makes From inclusive. Merge ignores it.
+	IncludeFrom bool
 }
 
 func (q *Query) windowed() bool { return q.Since != 0 || q.Until != 0 }
@@ -45,7 +46,7 @@ func (q *Query) bounds() (lo, hi gap) {
 	if q.From == nil {
 		return lo, hi
 	}
-	from := gap{key: q.Order.key(q.From.Time, q.From.ID), after: q.Descending == q.includeFrom}
+	from := gap{key: q.Order.key(q.From.Time, q.From.ID), after: q.Descending == q.IncludeFrom}
 	if q.Descending && from.compare(q.Order, hi) < 0 {
 		hi = from
 	}

@@ -64,7 +64,7 @@ func (l *List) Memoized(key []byte) (value []byte, ok bool) {
 }
 
 // Memoize offers a copy of value to all readers that get the same head page from their Source. The value must depend
-// only on key and the list's edges. It may be dropped at any time.
+// only on key and the list's edges. It may be dropped at any time. The empty key is reserved for First.
 //
 // l must be a result of Open. The head of a Writer changes in place, so it would keep outdated values.
 func (l *List) Memoize(key, value []byte) {

@@ -35,7 +35,7 @@ func Merge(parts []Part, q Query, fromTag uint16) MergeIterator {
 		if m.current.Iterator != nil {
 			m.waiting = append(m.waiting, m.current)
 		}
-		q.includeFrom = p.Tag != fromTag && (p.Tag < fromTag) == q.Descending
+		q.IncludeFrom = p.Tag != fromTag && (p.Tag < fromTag) == q.Descending
 		m.current = mergeInput{p.List.Iter(q), p.Tag}
 	}
 
