@@ -10,6 +10,7 @@ const (
 	MaxBatch          = 10_000               // items per request
 	MaxPageSize       = 10_000               // edges
 	MaxPageBytes      = 1 << 20              // bytes of edges in a page, well under gRPC's 4 MiB
+	EdgeOverheadBytes = 64                   // bytes that an edge counts toward MaxPageBytes, besides its properties
 	MaxProps          = 1 << 10              // bytes of an edge's encoded properties and labels
 	MaxLabels         = 16                   // per edge
 	MaxLabelBytes     = 64                   // bytes of a label

@@ -88,8 +88,8 @@ type ListQuery struct {
 	IncludeHidden bool
 }
 
-// ListOptionsLevel is the feature level from which all nodes know ListQuery.IncludeHidden. An older node would ignore
-// it, and return a page that seems complete.
+// ListOptionsLevel is the feature level from which all nodes know ListQuery.IncludeHidden and MergeQuery. An older
+// node would ignore the former, and return a page that seems complete.
 const ListOptionsLevel = 2
 
 // ListPage is one page of a list. Next is the page token, which is empty on the last page. Token is

@@ -1,4 +1,4 @@
-// Package query implements traversals and set operations on edge lists.
+// Package query implements traversals, set operations and merges of edge lists.
 //
 // A query runs in rounds. Each round reads many lists through a [Lister], with one request per
 // node. A query does not run on a single snapshot, so later rounds may see newer data.
@@ -13,4 +13,7 @@
 //
 // A union merges the lists by neighbor ID, not by time. In time order, a vertex that is in both lists has
 // two positions, so it could be returned twice if one of its edges were deleted between two page requests.
+//
+// [ListVia] takes two rounds. It reads the neighbors of one list, and then has each node merge the lists of
+// the neighbors that it stores. A page token holds only the last edge, so every page reads the neighbors again.
 package query

@@ -28,6 +28,7 @@ type Service interface {
 		ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
 		found []graph.FoundNeighbors,
 	) (*graph.Token, error)
+	MergeLists(ctx context.Context, ro graph.ReadOptions, q graph.MergeQuery) (graph.MergedEdges, *graph.Token, error)
 	ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error)
 	ShardTotals(ctx context.Context, q graph.TotalsQuery) (graph.Totals, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)

@@ -5,9 +5,6 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// edgeOverheadBytes is the estimated size of an edge in a response, without its properties.
-const edgeOverheadBytes = 64
-
 // pageBuilder collects the edges of a page. The page ends after pageSize edges, or with the edge that takes it
 // beyond graph.MaxPageBytes.
 //
@@ -35,7 +32,7 @@ func (b *pageBuilder) add(e edgelist.Edge, tag uint16) {
 		b.page.NeighborTypes = append(b.page.NeighborTypes, graph.VertexType(tag))
 	}
 
-	b.estimated += edgeOverheadBytes + len(e.Props)
+	b.estimated += graph.EdgeOverheadBytes + len(e.Props)
 	for _, part := range b.parts {
 		if part.Tag == tag && b.needsFetch(part) {
 			b.estimated += part.List.MeanPropBytes()
@@ -72,7 +69,7 @@ func (b *pageBuilder) fetchProps() (tag uint16, err error) {
 
 	b.estimated = 0
 	for ; b.complete < len(b.page.Edges) && b.bytes <= graph.MaxPageBytes; b.complete++ {
-		b.bytes += edgeOverheadBytes + len(b.page.Edges[b.complete].Props)
+		b.bytes += graph.EdgeOverheadBytes + len(b.page.Edges[b.complete].Props)
 	}
 
 	if b.complete < len(b.page.Edges) {

@@ -289,6 +289,15 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 			}, runs)
 			return len(runs[1].Neighbors) == 1, err
 		},
+		"MergeLists": func(ro graph.ReadOptions) (bool, error) {
+			merged, _, err := node.Store.MergeLists(ctx, ro, graph.MergeQuery{
+				Kinds:    []graph.MergeKind{{Vertex: lists[0].Vertex.Type, Type: lists[0].Type, Dir: graph.In}},
+				Vertices: []graph.Vertex{lists[0].Vertex, lists[1].Vertex},
+				Window:   graph.AllTime(),
+				Limit:    5,
+			})
+			return len(merged.Edges) == 2, err
+		},
 		"Intersect": func(ro graph.ReadOptions) (bool, error) {
 			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro,
 				query.SetQuery{Op: query.Intersect, A: side(lists[0]), B: side(lists[1])})

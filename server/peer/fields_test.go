@@ -340,6 +340,12 @@ func (n *mirrorNode) FindNeighbors(
 	return answer[*graph.Token](n, ro, lists, neighbors, found)
 }
 
+func (n *mirrorNode) MergeLists(
+	_ context.Context, ro graph.ReadOptions, q graph.MergeQuery,
+) (graph.MergedEdges, *graph.Token, error) {
+	return n.reply.results[0].(graph.MergedEdges), n.reply.results[1].(*graph.Token), n.serve(ro, q)
+}
+
 func (n *mirrorNode) ShardRanking(_ context.Context, q graph.RankingQuery) (graph.Ranking, error) {
 	return answer[graph.Ranking](n, q)
 }

@@ -49,6 +49,9 @@ func (s *callsServer) serveRead(ctx context.Context, req *peerv1.Request) (*peer
 		token, err := local.ReadLists(ctx, ro, mapSlice(body.ReadLists.GetReads(), listReadFromProto), runs)
 		return &peerv1.Response{Token: token.Encode(), Runs: mapSlice(runs, listRunToProto)}, err
 
+	case *peerv1.Request_MergeLists:
+		return serveMergeLists(ctx, local, ro, body.MergeLists)
+
 	case *peerv1.Request_FindNeighbors:
 		r := body.FindNeighbors
 		found := make([]graph.FoundNeighbors, len(r.GetLists()))

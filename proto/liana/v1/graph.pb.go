@@ -2337,6 +2337,10 @@ type ListEdgesRequest struct {
 	// Also lists the edges that HideVertex has hidden, in their usual places. A hidden edge that is
 	// incoming or symmetric may lack its properties, labels and expiry. It cannot be combined with label.
 	IncludeHidden bool `protobuf:"varint,14,opt,name=include_hidden,json=includeHidden,proto3" json:"include_hidden,omitempty"`
+	// Selects the neighbors of `vertex` whose lists are merged by time. The other fields then describe the
+	// lists of those neighbors. For example, via "follow" and type "published" give a timeline. It requires
+	// NEWEST_FIRST or OLDEST_FIRST, and cannot be combined with skip or include_hidden.
+	Via           *Via `protobuf:"bytes,15,opt,name=via,proto3" json:"via,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2469,6 +2473,104 @@ func (x *ListEdgesRequest) GetIncludeHidden() bool {
 	return false
 }
 
+func (x *ListEdgesRequest) GetVia() *Via {
+	if x != nil {
+		return x.Via
+	}
+	return nil
+}
+
+// Selects an edge list of the requested vertex, whose neighbors have the lists to merge.
+type Via struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema.
+	Type      string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	// Selects only the neighbors of this type. By default, it selects all that can have the lists to merge.
+	NeighborType string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	// Selects only the edges that have this label.
+	Label string `protobuf:"bytes,4,opt,name=label,proto3" json:"label,omitempty"`
+	// The maximum number of neighbors, 1 to 10,000 (default 10,000). Those with the newest edges are used.
+	Limit int32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Up to 3 edge types whose lists are merged in addition to those of the request's type, such as reposts
+	// beside posts. The request's direction and filters apply to them too.
+	ExtraTypes    []string `protobuf:"bytes,6,rep,name=extra_types,json=extraTypes,proto3" json:"extra_types,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Via) Reset() {
+	*x = Via{}
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Via) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Via) ProtoMessage() {}
+
+func (x *Via) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Via.ProtoReflect.Descriptor instead.
+func (*Via) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Via) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *Via) GetDirection() Direction {
+	if x != nil {
+		return x.Direction
+	}
+	return Direction_DIRECTION_UNSPECIFIED
+}
+
+func (x *Via) GetNeighborType() string {
+	if x != nil {
+		return x.NeighborType
+	}
+	return ""
+}
+
+func (x *Via) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *Via) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Via) GetExtraTypes() []string {
+	if x != nil {
+		return x.ExtraTypes
+	}
+	return nil
+}
+
 type ListEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Edges []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
@@ -2477,14 +2579,16 @@ type ListEdgesResponse struct {
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// If present, it holds the page and `edges` is empty. See allow_packed in the request.
-	Packed        *PackedEdges `protobuf:"bytes,4,opt,name=packed,proto3,oneof" json:"packed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Packed *PackedEdges `protobuf:"bytes,4,opt,name=packed,proto3,oneof" json:"packed,omitempty"`
+	// True if the request's `via` selects more neighbors than its limit, so that the page may lack edges.
+	ViaLimitReached bool `protobuf:"varint,5,opt,name=via_limit_reached,json=viaLimitReached,proto3" json:"via_limit_reached,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListEdgesResponse) Reset() {
 	*x = ListEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2496,7 +2600,7 @@ func (x *ListEdgesResponse) String() string {
 func (*ListEdgesResponse) ProtoMessage() {}
 
 func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2509,7 +2613,7 @@ func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ListEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListEdgesResponse) GetEdges() []*Edge {
@@ -2538,6 +2642,13 @@ func (x *ListEdgesResponse) GetPacked() *PackedEdges {
 		return x.Packed
 	}
 	return nil
+}
+
+func (x *ListEdgesResponse) GetViaLimitReached() bool {
+	if x != nil {
+		return x.ViaLimitReached
+	}
+	return false
 }
 
 // Edges between the requested vertex and other vertices, called neighbors. Each list has one element per
@@ -2571,7 +2682,7 @@ type PackedEdges struct {
 
 func (x *PackedEdges) Reset() {
 	*x = PackedEdges{}
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2583,7 +2694,7 @@ func (x *PackedEdges) String() string {
 func (*PackedEdges) ProtoMessage() {}
 
 func (x *PackedEdges) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2596,7 +2707,7 @@ func (x *PackedEdges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedEdges.ProtoReflect.Descriptor instead.
 func (*PackedEdges) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PackedEdges) GetType() string {
@@ -2708,7 +2819,7 @@ type GetVerticesRequest struct {
 
 func (x *GetVerticesRequest) Reset() {
 	*x = GetVerticesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2831,7 @@ func (x *GetVerticesRequest) String() string {
 func (*GetVerticesRequest) ProtoMessage() {}
 
 func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2844,7 @@ func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesRequest.ProtoReflect.Descriptor instead.
 func (*GetVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetVerticesRequest) GetVertices() *VertexBatch {
@@ -2827,7 +2938,7 @@ type MetricWindow struct {
 
 func (x *MetricWindow) Reset() {
 	*x = MetricWindow{}
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2839,7 +2950,7 @@ func (x *MetricWindow) String() string {
 func (*MetricWindow) ProtoMessage() {}
 
 func (x *MetricWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2852,7 +2963,7 @@ func (x *MetricWindow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricWindow.ProtoReflect.Descriptor instead.
 func (*MetricWindow) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MetricWindow) GetMetric() string {
@@ -2881,7 +2992,7 @@ type ListTop struct {
 
 func (x *ListTop) Reset() {
 	*x = ListTop{}
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2893,7 +3004,7 @@ func (x *ListTop) String() string {
 func (*ListTop) ProtoMessage() {}
 
 func (x *ListTop) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2906,7 +3017,7 @@ func (x *ListTop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTop.ProtoReflect.Descriptor instead.
 func (*ListTop) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListTop) GetList() *ListKind {
@@ -2958,7 +3069,7 @@ type GetVerticesResponse struct {
 
 func (x *GetVerticesResponse) Reset() {
 	*x = GetVerticesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2970,7 +3081,7 @@ func (x *GetVerticesResponse) String() string {
 func (*GetVerticesResponse) ProtoMessage() {}
 
 func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2983,7 +3094,7 @@ func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
 func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetVerticesResponse) GetCounts() []*ValueColumn {
@@ -3054,7 +3165,7 @@ type WindowColumn struct {
 
 func (x *WindowColumn) Reset() {
 	*x = WindowColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3177,7 @@ func (x *WindowColumn) String() string {
 func (*WindowColumn) ProtoMessage() {}
 
 func (x *WindowColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3190,7 @@ func (x *WindowColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WindowColumn.ProtoReflect.Descriptor instead.
 func (*WindowColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WindowColumn) GetValues() []int64 {
@@ -3107,7 +3218,7 @@ type ValueColumn struct {
 
 func (x *ValueColumn) Reset() {
 	*x = ValueColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3230,7 @@ func (x *ValueColumn) String() string {
 func (*ValueColumn) ProtoMessage() {}
 
 func (x *ValueColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3243,7 @@ func (x *ValueColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueColumn.ProtoReflect.Descriptor instead.
 func (*ValueColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ValueColumn) GetValues() []int64 {
@@ -3163,7 +3274,7 @@ type LabelsColumn struct {
 
 func (x *LabelsColumn) Reset() {
 	*x = LabelsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3175,7 +3286,7 @@ func (x *LabelsColumn) String() string {
 func (*LabelsColumn) ProtoMessage() {}
 
 func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3188,7 +3299,7 @@ func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelsColumn.ProtoReflect.Descriptor instead.
 func (*LabelsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LabelsColumn) GetLabels() []string {
@@ -3237,7 +3348,7 @@ type NeighborsColumn struct {
 
 func (x *NeighborsColumn) Reset() {
 	*x = NeighborsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3360,7 @@ func (x *NeighborsColumn) String() string {
 func (*NeighborsColumn) ProtoMessage() {}
 
 func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3373,7 @@ func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeighborsColumn.ProtoReflect.Descriptor instead.
 func (*NeighborsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NeighborsColumn) GetValues() []*Neighbors {
@@ -3282,7 +3393,7 @@ type Neighbors struct {
 
 func (x *Neighbors) Reset() {
 	*x = Neighbors{}
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3294,7 +3405,7 @@ func (x *Neighbors) String() string {
 func (*Neighbors) ProtoMessage() {}
 
 func (x *Neighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3307,7 +3418,7 @@ func (x *Neighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Neighbors.ProtoReflect.Descriptor instead.
 func (*Neighbors) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Neighbors) GetVertices() []*Vertex {
@@ -3331,7 +3442,7 @@ type ViewerEdgeColumn struct {
 
 func (x *ViewerEdgeColumn) Reset() {
 	*x = ViewerEdgeColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3454,7 @@ func (x *ViewerEdgeColumn) String() string {
 func (*ViewerEdgeColumn) ProtoMessage() {}
 
 func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3467,7 @@ func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewerEdgeColumn.ProtoReflect.Descriptor instead.
 func (*ViewerEdgeColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ViewerEdgeColumn) GetExists() []bool {
@@ -3388,7 +3499,7 @@ type EdgeDetails struct {
 
 func (x *EdgeDetails) Reset() {
 	*x = EdgeDetails{}
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3400,7 +3511,7 @@ func (x *EdgeDetails) String() string {
 func (*EdgeDetails) ProtoMessage() {}
 
 func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3413,7 +3524,7 @@ func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDetails.ProtoReflect.Descriptor instead.
 func (*EdgeDetails) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EdgeDetails) GetTime() int64 {
@@ -3456,7 +3567,7 @@ type GetRankingRequest struct {
 
 func (x *GetRankingRequest) Reset() {
 	*x = GetRankingRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3579,7 @@ func (x *GetRankingRequest) String() string {
 func (*GetRankingRequest) ProtoMessage() {}
 
 func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3592,7 @@ func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingRequest.ProtoReflect.Descriptor instead.
 func (*GetRankingRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetRankingRequest) GetName() string {
@@ -3512,7 +3623,7 @@ type GetRankingResponse struct {
 
 func (x *GetRankingResponse) Reset() {
 	*x = GetRankingResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3524,7 +3635,7 @@ func (x *GetRankingResponse) String() string {
 func (*GetRankingResponse) ProtoMessage() {}
 
 func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3537,7 +3648,7 @@ func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingResponse.ProtoReflect.Descriptor instead.
 func (*GetRankingResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetRankingResponse) GetEntries() []*RankedVertex {
@@ -3565,7 +3676,7 @@ type RankedVertex struct {
 
 func (x *RankedVertex) Reset() {
 	*x = RankedVertex{}
-	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3577,7 +3688,7 @@ func (x *RankedVertex) String() string {
 func (*RankedVertex) ProtoMessage() {}
 
 func (x *RankedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3590,7 +3701,7 @@ func (x *RankedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankedVertex.ProtoReflect.Descriptor instead.
 func (*RankedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{38}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RankedVertex) GetVertex() *Vertex {
@@ -3615,7 +3726,7 @@ type GetTotalsRequest struct {
 
 func (x *GetTotalsRequest) Reset() {
 	*x = GetTotalsRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	mi := &file_liana_v1_graph_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3627,7 +3738,7 @@ func (x *GetTotalsRequest) String() string {
 func (*GetTotalsRequest) ProtoMessage() {}
 
 func (x *GetTotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	mi := &file_liana_v1_graph_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3640,7 +3751,7 @@ func (x *GetTotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTotalsRequest.ProtoReflect.Descriptor instead.
 func (*GetTotalsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{39}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{40}
 }
 
 type GetTotalsResponse struct {
@@ -3657,7 +3768,7 @@ type GetTotalsResponse struct {
 
 func (x *GetTotalsResponse) Reset() {
 	*x = GetTotalsResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[40]
+	mi := &file_liana_v1_graph_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3669,7 +3780,7 @@ func (x *GetTotalsResponse) String() string {
 func (*GetTotalsResponse) ProtoMessage() {}
 
 func (x *GetTotalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[40]
+	mi := &file_liana_v1_graph_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3682,7 +3793,7 @@ func (x *GetTotalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTotalsResponse.ProtoReflect.Descriptor instead.
 func (*GetTotalsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{40}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetTotalsResponse) GetEdges() []*EdgeTotal {
@@ -3720,7 +3831,7 @@ type EdgeTotal struct {
 
 func (x *EdgeTotal) Reset() {
 	*x = EdgeTotal{}
-	mi := &file_liana_v1_graph_proto_msgTypes[41]
+	mi := &file_liana_v1_graph_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3732,7 +3843,7 @@ func (x *EdgeTotal) String() string {
 func (*EdgeTotal) ProtoMessage() {}
 
 func (x *EdgeTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[41]
+	mi := &file_liana_v1_graph_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3745,7 +3856,7 @@ func (x *EdgeTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeTotal.ProtoReflect.Descriptor instead.
 func (*EdgeTotal) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{41}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EdgeTotal) GetType() string {
@@ -3781,7 +3892,7 @@ type MetricTotal struct {
 
 func (x *MetricTotal) Reset() {
 	*x = MetricTotal{}
-	mi := &file_liana_v1_graph_proto_msgTypes[42]
+	mi := &file_liana_v1_graph_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3904,7 @@ func (x *MetricTotal) String() string {
 func (*MetricTotal) ProtoMessage() {}
 
 func (x *MetricTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[42]
+	mi := &file_liana_v1_graph_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3917,7 @@ func (x *MetricTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricTotal.ProtoReflect.Descriptor instead.
 func (*MetricTotal) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{42}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *MetricTotal) GetVertexType() string {
@@ -4032,7 +4143,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"G\n" +
 	"\x17BatchCountEdgesResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x85\x04\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xa6\x04\n" +
 	"\x10ListEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -4049,12 +4160,22 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\fallow_packed\x18\v \x01(\bR\vallowPacked\x12\x14\n" +
 	"\x05label\x18\f \x01(\tR\x05label\x12!\n" +
 	"\fomit_details\x18\r \x01(\bR\vomitDetails\x12%\n" +
-	"\x0einclude_hidden\x18\x0e \x01(\bR\rincludeHidden\"\xb6\x01\n" +
+	"\x0einclude_hidden\x18\x0e \x01(\bR\rincludeHidden\x12\x1f\n" +
+	"\x03via\x18\x0f \x01(\v2\r.liana.v1.ViaR\x03via\"\xbe\x01\n" +
+	"\x03Via\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
+	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
+	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\x12\x14\n" +
+	"\x05label\x18\x04 \x01(\tR\x05label\x12\x14\n" +
+	"\x05limit\x18\x05 \x01(\x05R\x05limit\x12\x1f\n" +
+	"\vextra_types\x18\x06 \x03(\tR\n" +
+	"extraTypes\"\xe2\x01\n" +
 	"\x11ListEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x122\n" +
-	"\x06packed\x18\x04 \x01(\v2\x15.liana.v1.PackedEdgesH\x00R\x06packed\x88\x01\x01B\t\n" +
+	"\x06packed\x18\x04 \x01(\v2\x15.liana.v1.PackedEdgesH\x00R\x06packed\x88\x01\x01\x12*\n" +
+	"\x11via_limit_reached\x18\x05 \x01(\bR\x0fviaLimitReachedB\t\n" +
 	"\a_packed\"\xbb\x02\n" +
 	"\vPackedEdges\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1a\n" +
@@ -4232,7 +4353,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(EdgeField)(0),                  // 1: liana.v1.EdgeField
@@ -4261,205 +4382,208 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*BatchCountEdgesRequest)(nil),  // 24: liana.v1.BatchCountEdgesRequest
 	(*BatchCountEdgesResponse)(nil), // 25: liana.v1.BatchCountEdgesResponse
 	(*ListEdgesRequest)(nil),        // 26: liana.v1.ListEdgesRequest
-	(*ListEdgesResponse)(nil),       // 27: liana.v1.ListEdgesResponse
-	(*PackedEdges)(nil),             // 28: liana.v1.PackedEdges
-	(*GetVerticesRequest)(nil),      // 29: liana.v1.GetVerticesRequest
-	(*MetricWindow)(nil),            // 30: liana.v1.MetricWindow
-	(*ListTop)(nil),                 // 31: liana.v1.ListTop
-	(*GetVerticesResponse)(nil),     // 32: liana.v1.GetVerticesResponse
-	(*WindowColumn)(nil),            // 33: liana.v1.WindowColumn
-	(*ValueColumn)(nil),             // 34: liana.v1.ValueColumn
-	(*LabelsColumn)(nil),            // 35: liana.v1.LabelsColumn
-	(*NeighborsColumn)(nil),         // 36: liana.v1.NeighborsColumn
-	(*Neighbors)(nil),               // 37: liana.v1.Neighbors
-	(*ViewerEdgeColumn)(nil),        // 38: liana.v1.ViewerEdgeColumn
-	(*EdgeDetails)(nil),             // 39: liana.v1.EdgeDetails
-	(*GetRankingRequest)(nil),       // 40: liana.v1.GetRankingRequest
-	(*GetRankingResponse)(nil),      // 41: liana.v1.GetRankingResponse
-	(*RankedVertex)(nil),            // 42: liana.v1.RankedVertex
-	(*GetTotalsRequest)(nil),        // 43: liana.v1.GetTotalsRequest
-	(*GetTotalsResponse)(nil),       // 44: liana.v1.GetTotalsResponse
-	(*EdgeTotal)(nil),               // 45: liana.v1.EdgeTotal
-	(*MetricTotal)(nil),             // 46: liana.v1.MetricTotal
-	nil,                             // 47: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 48: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	nil,                             // 49: liana.v1.MutateEdgesResponse.QuotasEntry
-	nil,                             // 50: liana.v1.EdgeDetails.PropertiesEntry
-	(*Edge)(nil),                    // 51: liana.v1.Edge
-	(*Quota)(nil),                   // 52: liana.v1.Quota
-	(*WriterCall)(nil),              // 53: liana.v1.WriterCall
-	(*Condition)(nil),               // 54: liana.v1.Condition
-	(*WriteHint)(nil),               // 55: liana.v1.WriteHint
-	(*QuotaStatus)(nil),             // 56: liana.v1.QuotaStatus
-	(*Vertex)(nil),                  // 57: liana.v1.Vertex
-	(Cause)(0),                      // 58: liana.v1.Cause
-	(*ItemError)(nil),               // 59: liana.v1.ItemError
-	(*Consistency)(nil),             // 60: liana.v1.Consistency
-	(Direction)(0),                  // 61: liana.v1.Direction
-	(*Window)(nil),                  // 62: liana.v1.Window
-	(*LabelCounts)(nil),             // 63: liana.v1.LabelCounts
-	(*VertexBatch)(nil),             // 64: liana.v1.VertexBatch
-	(Order)(0),                      // 65: liana.v1.Order
-	(*PeriodRange)(nil),             // 66: liana.v1.PeriodRange
-	(*DeleteVertexRequest)(nil),     // 67: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 68: liana.v1.HideVertexRequest
-	(*UnhideVertexRequest)(nil),     // 69: liana.v1.UnhideVertexRequest
-	(*ClearEdgesRequest)(nil),       // 70: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil),     // 71: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 72: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 73: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 74: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 75: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 76: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 77: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 78: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 79: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 80: liana.v1.IntersectManyResponse
+	(*Via)(nil),                     // 27: liana.v1.Via
+	(*ListEdgesResponse)(nil),       // 28: liana.v1.ListEdgesResponse
+	(*PackedEdges)(nil),             // 29: liana.v1.PackedEdges
+	(*GetVerticesRequest)(nil),      // 30: liana.v1.GetVerticesRequest
+	(*MetricWindow)(nil),            // 31: liana.v1.MetricWindow
+	(*ListTop)(nil),                 // 32: liana.v1.ListTop
+	(*GetVerticesResponse)(nil),     // 33: liana.v1.GetVerticesResponse
+	(*WindowColumn)(nil),            // 34: liana.v1.WindowColumn
+	(*ValueColumn)(nil),             // 35: liana.v1.ValueColumn
+	(*LabelsColumn)(nil),            // 36: liana.v1.LabelsColumn
+	(*NeighborsColumn)(nil),         // 37: liana.v1.NeighborsColumn
+	(*Neighbors)(nil),               // 38: liana.v1.Neighbors
+	(*ViewerEdgeColumn)(nil),        // 39: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 40: liana.v1.EdgeDetails
+	(*GetRankingRequest)(nil),       // 41: liana.v1.GetRankingRequest
+	(*GetRankingResponse)(nil),      // 42: liana.v1.GetRankingResponse
+	(*RankedVertex)(nil),            // 43: liana.v1.RankedVertex
+	(*GetTotalsRequest)(nil),        // 44: liana.v1.GetTotalsRequest
+	(*GetTotalsResponse)(nil),       // 45: liana.v1.GetTotalsResponse
+	(*EdgeTotal)(nil),               // 46: liana.v1.EdgeTotal
+	(*MetricTotal)(nil),             // 47: liana.v1.MetricTotal
+	nil,                             // 48: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 49: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	nil,                             // 50: liana.v1.MutateEdgesResponse.QuotasEntry
+	nil,                             // 51: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 52: liana.v1.Edge
+	(*Quota)(nil),                   // 53: liana.v1.Quota
+	(*WriterCall)(nil),              // 54: liana.v1.WriterCall
+	(*Condition)(nil),               // 55: liana.v1.Condition
+	(*WriteHint)(nil),               // 56: liana.v1.WriteHint
+	(*QuotaStatus)(nil),             // 57: liana.v1.QuotaStatus
+	(*Vertex)(nil),                  // 58: liana.v1.Vertex
+	(Cause)(0),                      // 59: liana.v1.Cause
+	(*ItemError)(nil),               // 60: liana.v1.ItemError
+	(*Consistency)(nil),             // 61: liana.v1.Consistency
+	(Direction)(0),                  // 62: liana.v1.Direction
+	(*Window)(nil),                  // 63: liana.v1.Window
+	(*LabelCounts)(nil),             // 64: liana.v1.LabelCounts
+	(*VertexBatch)(nil),             // 65: liana.v1.VertexBatch
+	(Order)(0),                      // 66: liana.v1.Order
+	(*PeriodRange)(nil),             // 67: liana.v1.PeriodRange
+	(*DeleteVertexRequest)(nil),     // 68: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 69: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil),     // 70: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),       // 71: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),     // 72: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 73: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 74: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 75: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 76: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 77: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 78: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 79: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 80: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 81: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	51,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	52,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	52,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	53,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	54,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
-	55,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	56,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
-	57,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	57,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	53,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	54,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	55,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
+	56,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	57,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	58,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	58,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
 	0,   // 9: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	53,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	54,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
-	55,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	51,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	54,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	55,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
+	56,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	52,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 14: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	53,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	54,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
+	54,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	55,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
 	1,   // 17: liana.v1.UpdateEdgeRequest.update_mask:type_name -> liana.v1.EdgeField
-	55,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	51,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	56,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	52,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 20: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	52,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	53,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	54,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
-	55,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	56,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	53,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	54,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	55,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
+	56,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	57,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
 	2,   // 26: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	47,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	52,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	54,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
+	48,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	53,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	55,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
 	1,   // 30: liana.v1.Mutation.update_mask:type_name -> liana.v1.EdgeField
 	12,  // 31: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,   // 32: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	53,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	58,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
+	54,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	59,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
 	3,   // 35: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	59,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.ItemError
-	55,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	48,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	49,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
-	57,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	57,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	60,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	60,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	39,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.EdgeDetails
-	57,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	57,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	60,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	51,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	57,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	61,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	62,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	60,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	63,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
-	61,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	64,  // 55: liana.v1.BatchCountEdgesRequest.vertices:type_name -> liana.v1.VertexBatch
+	60,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.ItemError
+	56,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	49,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	50,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
+	58,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	58,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	61,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	61,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	40,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.EdgeDetails
+	58,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	58,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	61,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	52,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	58,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	62,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	63,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	61,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	64,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	62,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	65,  // 55: liana.v1.BatchCountEdgesRequest.vertices:type_name -> liana.v1.VertexBatch
 	23,  // 56: liana.v1.BatchCountEdgesRequest.lists:type_name -> liana.v1.ListKind
-	62,  // 57: liana.v1.BatchCountEdgesRequest.window:type_name -> liana.v1.Window
-	60,  // 58: liana.v1.BatchCountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	57,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	61,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	65,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	62,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	60,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	51,  // 64: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	28,  // 65: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	64,  // 66: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	23,  // 67: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	57,  // 68: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	60,  // 69: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	31,  // 70: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	31,  // 71: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	30,  // 72: liana.v1.GetVerticesRequest.metric_windows:type_name -> liana.v1.MetricWindow
-	62,  // 73: liana.v1.MetricWindow.window:type_name -> liana.v1.Window
-	23,  // 74: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	34,  // 75: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	34,  // 76: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	38,  // 77: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	35,  // 78: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	36,  // 79: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	33,  // 80: liana.v1.GetVerticesResponse.metric_windows:type_name -> liana.v1.WindowColumn
-	66,  // 81: liana.v1.WindowColumn.range:type_name -> liana.v1.PeriodRange
-	37,  // 82: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	57,  // 83: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	39,  // 84: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	50,  // 85: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	42,  // 86: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	57,  // 87: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	45,  // 88: liana.v1.GetTotalsResponse.edges:type_name -> liana.v1.EdgeTotal
-	46,  // 89: liana.v1.GetTotalsResponse.metrics:type_name -> liana.v1.MetricTotal
-	46,  // 90: liana.v1.GetTotalsResponse.overflowed:type_name -> liana.v1.MetricTotal
-	56,  // 91: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
-	4,   // 92: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	6,   // 93: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	8,   // 94: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	10,  // 95: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13,  // 96: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	19,  // 97: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	15,  // 98: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	17,  // 99: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	26,  // 100: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	21,  // 101: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	24,  // 102: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
-	29,  // 103: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	40,  // 104: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	43,  // 105: liana.v1.Graph.GetTotals:input_type -> liana.v1.GetTotalsRequest
-	67,  // 106: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	68,  // 107: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	69,  // 108: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	70,  // 109: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	71,  // 110: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	72,  // 111: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	73,  // 112: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	74,  // 113: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	75,  // 114: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	5,   // 115: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	7,   // 116: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	9,   // 117: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	11,  // 118: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14,  // 119: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	20,  // 120: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	16,  // 121: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	18,  // 122: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	27,  // 123: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	22,  // 124: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	25,  // 125: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
-	32,  // 126: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	41,  // 127: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	44,  // 128: liana.v1.Graph.GetTotals:output_type -> liana.v1.GetTotalsResponse
-	76,  // 129: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	76,  // 130: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	76,  // 131: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	76,  // 132: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	76,  // 133: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	77,  // 134: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	78,  // 135: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	79,  // 136: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	80,  // 137: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	115, // [115:138] is the sub-list for method output_type
-	92,  // [92:115] is the sub-list for method input_type
-	92,  // [92:92] is the sub-list for extension type_name
-	92,  // [92:92] is the sub-list for extension extendee
-	0,   // [0:92] is the sub-list for field type_name
+	63,  // 57: liana.v1.BatchCountEdgesRequest.window:type_name -> liana.v1.Window
+	61,  // 58: liana.v1.BatchCountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	58,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	62,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	66,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	63,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	61,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	27,  // 64: liana.v1.ListEdgesRequest.via:type_name -> liana.v1.Via
+	62,  // 65: liana.v1.Via.direction:type_name -> liana.v1.Direction
+	52,  // 66: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	29,  // 67: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	65,  // 68: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	23,  // 69: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	58,  // 70: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	61,  // 71: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	32,  // 72: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	32,  // 73: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	31,  // 74: liana.v1.GetVerticesRequest.metric_windows:type_name -> liana.v1.MetricWindow
+	63,  // 75: liana.v1.MetricWindow.window:type_name -> liana.v1.Window
+	23,  // 76: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	35,  // 77: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	35,  // 78: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	39,  // 79: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	36,  // 80: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	37,  // 81: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	34,  // 82: liana.v1.GetVerticesResponse.metric_windows:type_name -> liana.v1.WindowColumn
+	67,  // 83: liana.v1.WindowColumn.range:type_name -> liana.v1.PeriodRange
+	38,  // 84: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	58,  // 85: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	40,  // 86: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	51,  // 87: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	43,  // 88: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	58,  // 89: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	46,  // 90: liana.v1.GetTotalsResponse.edges:type_name -> liana.v1.EdgeTotal
+	47,  // 91: liana.v1.GetTotalsResponse.metrics:type_name -> liana.v1.MetricTotal
+	47,  // 92: liana.v1.GetTotalsResponse.overflowed:type_name -> liana.v1.MetricTotal
+	57,  // 93: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	4,   // 94: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	6,   // 95: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	8,   // 96: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	10,  // 97: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13,  // 98: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	19,  // 99: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	15,  // 100: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	17,  // 101: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	26,  // 102: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	21,  // 103: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	24,  // 104: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
+	30,  // 105: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	41,  // 106: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	44,  // 107: liana.v1.Graph.GetTotals:input_type -> liana.v1.GetTotalsRequest
+	68,  // 108: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	69,  // 109: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	70,  // 110: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	71,  // 111: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	72,  // 112: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	73,  // 113: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	74,  // 114: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	75,  // 115: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	76,  // 116: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	5,   // 117: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	7,   // 118: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	9,   // 119: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	11,  // 120: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14,  // 121: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	20,  // 122: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	16,  // 123: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	18,  // 124: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	28,  // 125: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	22,  // 126: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	25,  // 127: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
+	33,  // 128: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	42,  // 129: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	45,  // 130: liana.v1.Graph.GetTotals:output_type -> liana.v1.GetTotalsResponse
+	77,  // 131: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	77,  // 132: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	77,  // 133: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	77,  // 134: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	77,  // 135: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	78,  // 136: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	79,  // 137: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	80,  // 138: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	81,  // 139: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	117, // [117:140] is the sub-list for method output_type
+	94,  // [94:117] is the sub-list for method input_type
+	94,  // [94:94] is the sub-list for extension type_name
+	94,  // [94:94] is the sub-list for extension extendee
+	0,   // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -4476,14 +4600,14 @@ func file_liana_v1_graph_proto_init() {
 	file_liana_v1_graph_proto_msgTypes[3].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[5].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[7].OneofWrappers = []any{}
-	file_liana_v1_graph_proto_msgTypes[23].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   47,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -79,7 +79,7 @@ type GraphClient interface {
 	HasEdge(ctx context.Context, in *HasEdgeRequest, opts ...grpc.CallOption) (*HasEdgeResponse, error)
 	// Reports for each of many edges whether it exists.
 	HasEdges(ctx context.Context, in *HasEdgesRequest, opts ...grpc.CallOption) (*HasEdgesResponse, error)
-	// Returns a page of the edges of a vertex.
+	// Returns a page of the edges of a vertex or, with `via`, of all its neighbors.
 	ListEdges(ctx context.Context, in *ListEdgesRequest, opts ...grpc.CallOption) (*ListEdgesResponse, error)
 	// Returns the exact number of edges of a vertex, optionally within a time range.
 	CountEdges(ctx context.Context, in *CountEdgesRequest, opts ...grpc.CallOption) (*CountEdgesResponse, error)
@@ -417,7 +417,7 @@ type GraphServer interface {
 	HasEdge(context.Context, *HasEdgeRequest) (*HasEdgeResponse, error)
 	// Reports for each of many edges whether it exists.
 	HasEdges(context.Context, *HasEdgesRequest) (*HasEdgesResponse, error)
-	// Returns a page of the edges of a vertex.
+	// Returns a page of the edges of a vertex or, with `via`, of all its neighbors.
 	ListEdges(context.Context, *ListEdgesRequest) (*ListEdgesResponse, error)
 	// Returns the exact number of edges of a vertex, optionally within a time range.
 	CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error)

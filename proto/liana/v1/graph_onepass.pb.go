@@ -1620,6 +1620,9 @@ func (x *ListEdgesRequest) AppendWire(b []byte) (_ []byte, ok bool) {
 	if protowire.EncodeBool(x.IncludeHidden) != 0 {
 		b = onepass.AppendVarint(b, 112, protowire.EncodeBool(x.IncludeHidden))
 	}
+	if x.Via != nil {
+		b = onepass.AppendMessage(b, 122, x.Via, &ok)
+	}
 	return b, ok
 }
 
@@ -1674,6 +1677,70 @@ func (x *ListEdgesRequest) MergeWire(d *onepass.Decoder, b []byte) {
 			x.OmitDetails = number != 0
 		case 112:
 			x.IncludeHidden = number != 0
+		case 122:
+			if x.Via == nil {
+				x.Via = new(Via)
+			}
+			x.Via.MergeWire(d, data)
+		default:
+			d.Failed = true
+		}
+	}
+}
+
+// AppendWire implements onepass.Message.
+func (x *Via) AppendWire(b []byte) (_ []byte, ok bool) {
+	if x == nil {
+		return b, true
+	}
+	ok = len(x.unknownFields) == 0
+	if len(x.Type) > 0 {
+		b = onepass.AppendString(b, 10, x.Type, &ok)
+	}
+	if uint64(x.Direction) != 0 {
+		b = onepass.AppendVarint(b, 16, uint64(x.Direction))
+	}
+	if len(x.NeighborType) > 0 {
+		b = onepass.AppendString(b, 26, x.NeighborType, &ok)
+	}
+	if len(x.Label) > 0 {
+		b = onepass.AppendString(b, 34, x.Label, &ok)
+	}
+	if uint64(x.Limit) != 0 {
+		b = onepass.AppendVarint(b, 40, uint64(x.Limit))
+	}
+	for _, v := range x.ExtraTypes {
+		b = onepass.AppendString(b, 50, v, &ok)
+	}
+	return b, ok
+}
+
+// UnmarshalWire implements onepass.Message.
+func (x *Via) UnmarshalWire(b []byte) (ok bool) {
+	x.Reset()
+	var d onepass.Decoder
+	x.MergeWire(&d, b[:len(b):len(b)])
+	return !d.Failed
+}
+
+// MergeWire is for generated code. It adds the fields in b to x.
+func (x *Via) MergeWire(d *onepass.Decoder, b []byte) {
+	for len(b) > 0 && !d.Failed {
+		tag, number, data, rest := onepass.Cut(b)
+		_, _, b = number, data, rest
+		switch tag {
+		case 10:
+			x.Type = d.String(data)
+		case 16:
+			x.Direction = Direction(number)
+		case 26:
+			x.NeighborType = d.String(data)
+		case 34:
+			x.Label = d.String(data)
+		case 40:
+			x.Limit = int32(number)
+		case 50:
+			x.ExtraTypes = append(onepass.Grow(x.ExtraTypes, tag, rest), d.String(data))
 		default:
 			d.Failed = true
 		}
@@ -1697,6 +1764,9 @@ func (x *ListEdgesResponse) AppendWire(b []byte) (_ []byte, ok bool) {
 	}
 	if x.Packed != nil {
 		b = onepass.AppendMessage(b, 34, x.Packed, &ok)
+	}
+	if protowire.EncodeBool(x.ViaLimitReached) != 0 {
+		b = onepass.AppendVarint(b, 40, protowire.EncodeBool(x.ViaLimitReached))
 	}
 	return b, ok
 }
@@ -1727,6 +1797,8 @@ func (x *ListEdgesResponse) MergeWire(d *onepass.Decoder, b []byte) {
 				x.Packed = new(PackedEdges)
 			}
 			x.Packed.MergeWire(d, data)
+		case 40:
+			x.ViaLimitReached = number != 0
 		default:
 			d.Failed = true
 		}

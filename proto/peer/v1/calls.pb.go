@@ -94,6 +94,7 @@ type Request struct {
 	//	*Request_LookupStrings
 	//	*Request_ShardRanking
 	//	*Request_ShardTotals
+	//	*Request_MergeLists
 	//	*Request_Mutate
 	//	*Request_Deliver
 	//	*Request_EditCounters
@@ -255,6 +256,15 @@ func (x *Request) GetShardTotals() *ShardTotalsRequest {
 	return nil
 }
 
+func (x *Request) GetMergeLists() *MergeListsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_MergeLists); ok {
+			return x.MergeLists
+		}
+	}
+	return nil
+}
+
 func (x *Request) GetMutate() *MutateRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_Mutate); ok {
@@ -386,6 +396,10 @@ type Request_ShardTotals struct {
 	ShardTotals *ShardTotalsRequest `protobuf:"bytes,81,opt,name=shard_totals,json=shardTotals,proto3,oneof"`
 }
 
+type Request_MergeLists struct {
+	MergeLists *MergeListsRequest `protobuf:"bytes,82,opt,name=merge_lists,json=mergeLists,proto3,oneof"`
+}
+
 type Request_Mutate struct {
 	// Class WRITE:
 	Mutate *MutateRequest `protobuf:"bytes,14,opt,name=mutate,proto3,oneof"`
@@ -446,6 +460,8 @@ func (*Request_ShardRanking) isRequest_Body() {}
 
 func (*Request_ShardTotals) isRequest_Body() {}
 
+func (*Request_MergeLists) isRequest_Body() {}
+
 func (*Request_Mutate) isRequest_Body() {}
 
 func (*Request_Deliver) isRequest_Body() {}
@@ -492,6 +508,7 @@ type Response struct {
 	LosesNoData   bool                     `protobuf:"varint,70,opt,name=loses_no_data,json=losesNoData,proto3" json:"loses_no_data,omitempty"`
 	ShardRanking  *ShardRankingResponse    `protobuf:"bytes,80,opt,name=shard_ranking,json=shardRanking,proto3" json:"shard_ranking,omitempty"`
 	ShardTotals   []*ShardTotal            `protobuf:"bytes,81,rep,name=shard_totals,json=shardTotals,proto3" json:"shard_totals,omitempty"`
+	MergeLists    *MergeListsResponse      `protobuf:"bytes,82,opt,name=merge_lists,json=mergeLists,proto3" json:"merge_lists,omitempty"`
 	Dictionary    *DictionaryResponse      `protobuf:"bytes,40,opt,name=dictionary,proto3" json:"dictionary,omitempty"` // LookupIds, LookupStrings, InternIds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -656,6 +673,13 @@ func (x *Response) GetShardRanking() *ShardRankingResponse {
 func (x *Response) GetShardTotals() []*ShardTotal {
 	if x != nil {
 		return x.ShardTotals
+	}
+	return nil
+}
+
+func (x *Response) GetMergeLists() *MergeListsResponse {
+	if x != nil {
+		return x.MergeLists
 	}
 	return nil
 }
@@ -2609,6 +2633,280 @@ func (x *ListRun) GetNeighborTypes() []uint32 {
 	return nil
 }
 
+// See graph.MergeQuery.
+type MergeListsRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Kinds       []*MergeKind           `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	VertexTypes []uint32               `protobuf:"varint,2,rep,packed,name=vertex_types,json=vertexTypes,proto3" json:"vertex_types,omitempty"`
+	VertexIds   []uint64               `protobuf:"fixed64,3,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
+	Order       uint32                 `protobuf:"varint,4,opt,name=order,proto3" json:"order,omitempty"`
+	Window      *Window                `protobuf:"bytes,5,opt,name=window,proto3" json:"window,omitempty"`
+	Label       string                 `protobuf:"bytes,6,opt,name=label,proto3" json:"label,omitempty"`
+	OmitProps   bool                   `protobuf:"varint,7,opt,name=omit_props,json=omitProps,proto3" json:"omit_props,omitempty"`
+	// If absent, the merge starts at the beginning of the lists.
+	From          *MergedEdge `protobuf:"bytes,8,opt,name=from,proto3" json:"from,omitempty"`
+	Limit         uint32      `protobuf:"varint,9,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeListsRequest) Reset() {
+	*x = MergeListsRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeListsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeListsRequest) ProtoMessage() {}
+
+func (x *MergeListsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeListsRequest.ProtoReflect.Descriptor instead.
+func (*MergeListsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *MergeListsRequest) GetKinds() []*MergeKind {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+func (x *MergeListsRequest) GetVertexTypes() []uint32 {
+	if x != nil {
+		return x.VertexTypes
+	}
+	return nil
+}
+
+func (x *MergeListsRequest) GetVertexIds() []uint64 {
+	if x != nil {
+		return x.VertexIds
+	}
+	return nil
+}
+
+func (x *MergeListsRequest) GetOrder() uint32 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *MergeListsRequest) GetWindow() *Window {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
+func (x *MergeListsRequest) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *MergeListsRequest) GetOmitProps() bool {
+	if x != nil {
+		return x.OmitProps
+	}
+	return false
+}
+
+func (x *MergeListsRequest) GetFrom() *MergedEdge {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *MergeListsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type MergeKind struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction     uint32                 `protobuf:"varint,3,opt,name=direction,proto3" json:"direction,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeKind) Reset() {
+	*x = MergeKind{}
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeKind) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeKind) ProtoMessage() {}
+
+func (x *MergeKind) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeKind.ProtoReflect.Descriptor instead.
+func (*MergeKind) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *MergeKind) GetVertexType() uint32 {
+	if x != nil {
+		return x.VertexType
+	}
+	return 0
+}
+
+func (x *MergeKind) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *MergeKind) GetDirection() uint32 {
+	if x != nil {
+		return x.Direction
+	}
+	return 0
+}
+
+type MergedEdge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	List          *List                  `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	Edge          *Edge                  `protobuf:"bytes,2,opt,name=edge,proto3" json:"edge,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergedEdge) Reset() {
+	*x = MergedEdge{}
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergedEdge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergedEdge) ProtoMessage() {}
+
+func (x *MergedEdge) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergedEdge.ProtoReflect.Descriptor instead.
+func (*MergedEdge) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *MergedEdge) GetList() *List {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+func (x *MergedEdge) GetEdge() *Edge {
+	if x != nil {
+		return x.Edge
+	}
+	return nil
+}
+
+type MergeListsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Edges         []*MergedEdge          `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeListsResponse) Reset() {
+	*x = MergeListsResponse{}
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeListsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeListsResponse) ProtoMessage() {}
+
+func (x *MergeListsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeListsResponse.ProtoReflect.Descriptor instead.
+func (*MergeListsResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *MergeListsResponse) GetEdges() []*MergedEdge {
+	if x != nil {
+		return x.Edges
+	}
+	return nil
+}
+
+func (x *MergeListsResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 type FindNeighborsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Lists []*List                `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
@@ -2620,7 +2918,7 @@ type FindNeighborsRequest struct {
 
 func (x *FindNeighborsRequest) Reset() {
 	*x = FindNeighborsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2632,7 +2930,7 @@ func (x *FindNeighborsRequest) String() string {
 func (*FindNeighborsRequest) ProtoMessage() {}
 
 func (x *FindNeighborsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2645,7 +2943,7 @@ func (x *FindNeighborsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindNeighborsRequest.ProtoReflect.Descriptor instead.
 func (*FindNeighborsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FindNeighborsRequest) GetLists() []*List {
@@ -2673,7 +2971,7 @@ type FoundNeighbors struct {
 
 func (x *FoundNeighbors) Reset() {
 	*x = FoundNeighbors{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2685,7 +2983,7 @@ func (x *FoundNeighbors) String() string {
 func (*FoundNeighbors) ProtoMessage() {}
 
 func (x *FoundNeighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2698,7 +2996,7 @@ func (x *FoundNeighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundNeighbors.ProtoReflect.Descriptor instead.
 func (*FoundNeighbors) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FoundNeighbors) GetAt() []uint32 {
@@ -2730,7 +3028,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +3040,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +3053,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2807,7 +3105,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2819,7 +3117,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +3130,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ChangeRowsResponse) GetOwners() []*ShardDescriptor {
@@ -2901,7 +3199,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3211,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3224,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2959,7 +3257,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2971,7 +3269,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2984,7 +3282,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -3033,7 +3331,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3045,7 +3343,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3058,7 +3356,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -3091,7 +3389,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3401,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3414,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -3157,7 +3455,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3169,7 +3467,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3182,7 +3480,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3347,7 +3645,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3657,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3670,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3435,7 +3733,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3447,7 +3745,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3460,7 +3758,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3486,7 +3784,7 @@ type VertexJobsRequest struct {
 
 func (x *VertexJobsRequest) Reset() {
 	*x = VertexJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3498,7 +3796,7 @@ func (x *VertexJobsRequest) String() string {
 func (*VertexJobsRequest) ProtoMessage() {}
 
 func (x *VertexJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3511,7 +3809,7 @@ func (x *VertexJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJobsRequest.ProtoReflect.Descriptor instead.
 func (*VertexJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *VertexJobsRequest) GetRequests() []*JobRequest {
@@ -3546,7 +3844,7 @@ type JobRequest struct {
 
 func (x *JobRequest) Reset() {
 	*x = JobRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3558,7 +3856,7 @@ func (x *JobRequest) String() string {
 func (*JobRequest) ProtoMessage() {}
 
 func (x *JobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3571,7 +3869,7 @@ func (x *JobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRequest.ProtoReflect.Descriptor instead.
 func (*JobRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JobRequest) GetOp() uint32 {
@@ -3682,7 +3980,7 @@ type JobResult struct {
 
 func (x *JobResult) Reset() {
 	*x = JobResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3694,7 +3992,7 @@ func (x *JobResult) String() string {
 func (*JobResult) ProtoMessage() {}
 
 func (x *JobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3707,7 +4005,7 @@ func (x *JobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobResult.ProtoReflect.Descriptor instead.
 func (*JobResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JobResult) GetJob() *VertexJob {
@@ -3740,7 +4038,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +4050,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +4063,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3837,7 +4135,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3849,7 +4147,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3862,7 +4160,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3897,7 +4195,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4207,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4220,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3950,7 +4248,7 @@ type ShardMarks struct {
 
 func (x *ShardMarks) Reset() {
 	*x = ShardMarks{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4260,7 @@ func (x *ShardMarks) String() string {
 func (*ShardMarks) ProtoMessage() {}
 
 func (x *ShardMarks) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4273,7 @@ func (x *ShardMarks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMarks.ProtoReflect.Descriptor instead.
 func (*ShardMarks) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ShardMarks) GetShard() uint32 {
@@ -4005,7 +4303,7 @@ type ShardRankingRequest struct {
 
 func (x *ShardRankingRequest) Reset() {
 	*x = ShardRankingRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4315,7 @@ func (x *ShardRankingRequest) String() string {
 func (*ShardRankingRequest) ProtoMessage() {}
 
 func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4328,7 @@ func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingRequest.ProtoReflect.Descriptor instead.
 func (*ShardRankingRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ShardRankingRequest) GetKey() string {
@@ -4072,7 +4370,7 @@ type ShardRankingResponse struct {
 
 func (x *ShardRankingResponse) Reset() {
 	*x = ShardRankingResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4382,7 @@ func (x *ShardRankingResponse) String() string {
 func (*ShardRankingResponse) ProtoMessage() {}
 
 func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4395,7 @@ func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingResponse.ProtoReflect.Descriptor instead.
 func (*ShardRankingResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ShardRankingResponse) GetIds() []uint64 {
@@ -4132,7 +4430,7 @@ type ShardTotalsRequest struct {
 
 func (x *ShardTotalsRequest) Reset() {
 	*x = ShardTotalsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4442,7 @@ func (x *ShardTotalsRequest) String() string {
 func (*ShardTotalsRequest) ProtoMessage() {}
 
 func (x *ShardTotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4455,7 @@ func (x *ShardTotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTotalsRequest.ProtoReflect.Descriptor instead.
 func (*ShardTotalsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ShardTotalsRequest) GetShard() *ShardDescriptor {
@@ -4186,7 +4484,7 @@ type ShardTotal struct {
 
 func (x *ShardTotal) Reset() {
 	*x = ShardTotal{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4198,7 +4496,7 @@ func (x *ShardTotal) String() string {
 func (*ShardTotal) ProtoMessage() {}
 
 func (x *ShardTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4211,7 +4509,7 @@ func (x *ShardTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTotal.ProtoReflect.Descriptor instead.
 func (*ShardTotal) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ShardTotal) GetId() uint32 {
@@ -4244,7 +4542,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4554,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4567,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -4293,7 +4591,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4305,7 +4603,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4318,7 +4616,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -4367,7 +4665,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4379,7 +4677,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4392,7 +4690,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -4420,7 +4718,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4432,7 +4730,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4445,7 +4743,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -4480,7 +4778,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4492,7 +4790,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4505,7 +4803,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -4535,7 +4833,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4547,7 +4845,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4560,7 +4858,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LastChangesResponse) GetPositions() []uint64 {
@@ -4593,7 +4891,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4605,7 +4903,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4618,7 +4916,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4647,7 +4945,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[59]
+	mi := &file_peer_v1_calls_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4659,7 +4957,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[59]
+	mi := &file_peer_v1_calls_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4672,7 +4970,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{59}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4768,7 +5066,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[60]
+	mi := &file_peer_v1_calls_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4780,7 +5078,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[60]
+	mi := &file_peer_v1_calls_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4793,7 +5091,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{60}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Fill) GetPresent() bool {
@@ -4871,7 +5169,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[61]
+	mi := &file_peer_v1_calls_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4883,7 +5181,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[61]
+	mi := &file_peer_v1_calls_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4896,7 +5194,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{61}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4941,7 +5239,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[62]
+	mi := &file_peer_v1_calls_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4953,7 +5251,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[62]
+	mi := &file_peer_v1_calls_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4966,7 +5264,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{62}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Length) GetType() uint32 {
@@ -5014,7 +5312,7 @@ type LabelCount struct {
 
 func (x *LabelCount) Reset() {
 	*x = LabelCount{}
-	mi := &file_peer_v1_calls_proto_msgTypes[63]
+	mi := &file_peer_v1_calls_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5324,7 @@ func (x *LabelCount) String() string {
 func (*LabelCount) ProtoMessage() {}
 
 func (x *LabelCount) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[63]
+	mi := &file_peer_v1_calls_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5337,7 @@ func (x *LabelCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelCount.ProtoReflect.Descriptor instead.
 func (*LabelCount) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{63}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *LabelCount) GetLabel() []byte {
@@ -5060,7 +5358,7 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xad\v\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xec\v\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
@@ -5079,7 +5377,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"lookup_ids\x18( \x01(\v2\x19.peer.v1.StringIDsRequestH\x00R\tlookupIds\x12F\n" +
 	"\x0elookup_strings\x18) \x01(\v2\x1d.peer.v1.LookupStringsRequestH\x00R\rlookupStrings\x12C\n" +
 	"\rshard_ranking\x18P \x01(\v2\x1c.peer.v1.ShardRankingRequestH\x00R\fshardRanking\x12@\n" +
-	"\fshard_totals\x18Q \x01(\v2\x1b.peer.v1.ShardTotalsRequestH\x00R\vshardTotals\x120\n" +
+	"\fshard_totals\x18Q \x01(\v2\x1b.peer.v1.ShardTotalsRequestH\x00R\vshardTotals\x12=\n" +
+	"\vmerge_lists\x18R \x01(\v2\x1a.peer.v1.MergeListsRequestH\x00R\n" +
+	"mergeLists\x120\n" +
 	"\x06mutate\x18\x0e \x01(\v2\x16.peer.v1.MutateRequestH\x00R\x06mutate\x123\n" +
 	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x12C\n" +
 	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12=\n" +
@@ -5098,7 +5398,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xad\a\n" +
+	"\x04body\"\xeb\a\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
@@ -5120,7 +5420,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\x12\"\n" +
 	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\x12B\n" +
 	"\rshard_ranking\x18P \x01(\v2\x1d.peer.v1.ShardRankingResponseR\fshardRanking\x126\n" +
-	"\fshard_totals\x18Q \x03(\v2\x13.peer.v1.ShardTotalR\vshardTotals\x12;\n" +
+	"\fshard_totals\x18Q \x03(\v2\x13.peer.v1.ShardTotalR\vshardTotals\x12<\n" +
+	"\vmerge_lists\x18R \x01(\v2\x1b.peer.v1.MergeListsResponseR\n" +
+	"mergeLists\x12;\n" +
 	"\n" +
 	"dictionary\x18( \x01(\v2\x1b.peer.v1.DictionaryResponseR\n" +
 	"dictionary\"\xc9\x01\n" +
@@ -5286,7 +5588,31 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05times\x18\x02 \x03(\x12R\x05times\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x12%\n" +
-	"\x0eneighbor_types\x18\x05 \x03(\rR\rneighborTypes\"Y\n" +
+	"\x0eneighbor_types\x18\x05 \x03(\rR\rneighborTypes\"\xb2\x02\n" +
+	"\x11MergeListsRequest\x12(\n" +
+	"\x05kinds\x18\x01 \x03(\v2\x12.peer.v1.MergeKindR\x05kinds\x12!\n" +
+	"\fvertex_types\x18\x02 \x03(\rR\vvertexTypes\x12\x1d\n" +
+	"\n" +
+	"vertex_ids\x18\x03 \x03(\x06R\tvertexIds\x12\x14\n" +
+	"\x05order\x18\x04 \x01(\rR\x05order\x12'\n" +
+	"\x06window\x18\x05 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12\x14\n" +
+	"\x05label\x18\x06 \x01(\tR\x05label\x12\x1d\n" +
+	"\n" +
+	"omit_props\x18\a \x01(\bR\tomitProps\x12'\n" +
+	"\x04from\x18\b \x01(\v2\x13.peer.v1.MergedEdgeR\x04from\x12\x14\n" +
+	"\x05limit\x18\t \x01(\rR\x05limit\"^\n" +
+	"\tMergeKind\x12\x1f\n" +
+	"\vvertex_type\x18\x01 \x01(\rR\n" +
+	"vertexType\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\rR\x04type\x12\x1c\n" +
+	"\tdirection\x18\x03 \x01(\rR\tdirection\"R\n" +
+	"\n" +
+	"MergedEdge\x12!\n" +
+	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12!\n" +
+	"\x04edge\x18\x02 \x01(\v2\r.peer.v1.EdgeR\x04edge\"S\n" +
+	"\x12MergeListsResponse\x12)\n" +
+	"\x05edges\x18\x01 \x03(\v2\x13.peer.v1.MergedEdgeR\x05edges\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"Y\n" +
 	"\x14FindNeighborsRequest\x12#\n" +
 	"\x05lists\x18\x01 \x03(\v2\r.peer.v1.ListR\x05lists\x12\x1c\n" +
 	"\tneighbors\x18\x02 \x03(\x06R\tneighbors\"6\n" +
@@ -5519,7 +5845,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -5552,40 +5878,44 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*ListRead)(nil),                // 28: peer.v1.ListRead
 	(*ReadListsRequest)(nil),        // 29: peer.v1.ReadListsRequest
 	(*ListRun)(nil),                 // 30: peer.v1.ListRun
-	(*FindNeighborsRequest)(nil),    // 31: peer.v1.FindNeighborsRequest
-	(*FoundNeighbors)(nil),          // 32: peer.v1.FoundNeighbors
-	(*ChangeRowsRequest)(nil),       // 33: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 34: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 35: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 36: peer.v1.Counter
-	(*CounterValue)(nil),            // 37: peer.v1.CounterValue
-	(*EditCountersRequest)(nil),     // 38: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 39: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 40: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 41: peer.v1.DeliverRequest
-	(*VertexJobsRequest)(nil),       // 42: peer.v1.VertexJobsRequest
-	(*JobRequest)(nil),              // 43: peer.v1.JobRequest
-	(*JobResult)(nil),               // 44: peer.v1.JobResult
-	(*VertexJob)(nil),               // 45: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 46: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 47: peer.v1.GetVertexStatesResponse
-	(*ShardMarks)(nil),              // 48: peer.v1.ShardMarks
-	(*ShardRankingRequest)(nil),     // 49: peer.v1.ShardRankingRequest
-	(*ShardRankingResponse)(nil),    // 50: peer.v1.ShardRankingResponse
-	(*ShardTotalsRequest)(nil),      // 51: peer.v1.ShardTotalsRequest
-	(*ShardTotal)(nil),              // 52: peer.v1.ShardTotal
-	(*GetShardJobsRequest)(nil),     // 53: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 54: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 55: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 56: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 57: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 58: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 59: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 60: peer.v1.FillRequest
-	(*Fill)(nil),                    // 61: peer.v1.Fill
-	(*Metric)(nil),                  // 62: peer.v1.Metric
-	(*Length)(nil),                  // 63: peer.v1.Length
-	(*LabelCount)(nil),              // 64: peer.v1.LabelCount
+	(*MergeListsRequest)(nil),       // 31: peer.v1.MergeListsRequest
+	(*MergeKind)(nil),               // 32: peer.v1.MergeKind
+	(*MergedEdge)(nil),              // 33: peer.v1.MergedEdge
+	(*MergeListsResponse)(nil),      // 34: peer.v1.MergeListsResponse
+	(*FindNeighborsRequest)(nil),    // 35: peer.v1.FindNeighborsRequest
+	(*FoundNeighbors)(nil),          // 36: peer.v1.FoundNeighbors
+	(*ChangeRowsRequest)(nil),       // 37: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 38: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 39: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 40: peer.v1.Counter
+	(*CounterValue)(nil),            // 41: peer.v1.CounterValue
+	(*EditCountersRequest)(nil),     // 42: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 43: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 44: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 45: peer.v1.DeliverRequest
+	(*VertexJobsRequest)(nil),       // 46: peer.v1.VertexJobsRequest
+	(*JobRequest)(nil),              // 47: peer.v1.JobRequest
+	(*JobResult)(nil),               // 48: peer.v1.JobResult
+	(*VertexJob)(nil),               // 49: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 50: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 51: peer.v1.GetVertexStatesResponse
+	(*ShardMarks)(nil),              // 52: peer.v1.ShardMarks
+	(*ShardRankingRequest)(nil),     // 53: peer.v1.ShardRankingRequest
+	(*ShardRankingResponse)(nil),    // 54: peer.v1.ShardRankingResponse
+	(*ShardTotalsRequest)(nil),      // 55: peer.v1.ShardTotalsRequest
+	(*ShardTotal)(nil),              // 56: peer.v1.ShardTotal
+	(*GetShardJobsRequest)(nil),     // 57: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 58: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 59: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 60: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 61: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 62: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 63: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 64: peer.v1.FillRequest
+	(*Fill)(nil),                    // 65: peer.v1.Fill
+	(*Metric)(nil),                  // 66: peer.v1.Metric
+	(*Length)(nil),                  // 67: peer.v1.Length
+	(*LabelCount)(nil),              // 68: peer.v1.LabelCount
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -5593,86 +5923,94 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	23, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
 	25, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
 	29, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	31, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
-	59, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	35, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
+	63, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	12, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	13, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	49, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
-	51, // 10: peer.v1.Request.shard_totals:type_name -> peer.v1.ShardTotalsRequest
-	18, // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	41, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	38, // 13: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	42, // 14: peer.v1.Request.vertex_jobs:type_name -> peer.v1.VertexJobsRequest
-	12, // 15: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	33, // 16: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	57, // 17: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	46, // 18: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	53, // 19: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	55, // 20: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	3,  // 21: peer.v1.Response.error:type_name -> peer.v1.Error
-	24, // 22: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	26, // 23: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	30, // 24: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	32, // 25: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
-	61, // 26: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	19, // 27: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	40, // 28: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	44, // 29: peer.v1.Response.jobs:type_name -> peer.v1.JobResult
-	34, // 30: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	58, // 31: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	47, // 32: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	54, // 33: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	50, // 34: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
-	52, // 35: peer.v1.Response.shard_totals:type_name -> peer.v1.ShardTotal
-	14, // 36: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	4,  // 37: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
-	6,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	5,  // 39: peer.v1.Error.moved:type_name -> peer.v1.Redirect
-	9,  // 40: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
-	10, // 41: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	11, // 42: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	7,  // 43: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	17, // 44: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
-	16, // 45: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 46: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	8,  // 47: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
-	22, // 48: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	21, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	22, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	20, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	21, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
-	22, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	27, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	28, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	21, // 56: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
-	9,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	35, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	39, // 59: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	36, // 60: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	7,  // 61: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
-	37, // 62: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 63: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	8,  // 64: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
-	43, // 65: peer.v1.VertexJobsRequest.requests:type_name -> peer.v1.JobRequest
-	45, // 66: peer.v1.JobResult.job:type_name -> peer.v1.VertexJob
-	3,  // 67: peer.v1.JobResult.error:type_name -> peer.v1.Error
-	48, // 68: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
-	9,  // 69: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
-	9,  // 70: peer.v1.ShardTotalsRequest.shard:type_name -> peer.v1.ShardDescriptor
-	45, // 71: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	56, // 72: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	9,  // 73: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	60, // 74: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	62, // 75: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	63, // 76: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	64, // 77: peer.v1.Length.labels:type_name -> peer.v1.LabelCount
-	1,  // 78: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 79: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	79, // [79:80] is the sub-list for method output_type
-	78, // [78:79] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	53, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
+	55, // 10: peer.v1.Request.shard_totals:type_name -> peer.v1.ShardTotalsRequest
+	31, // 11: peer.v1.Request.merge_lists:type_name -> peer.v1.MergeListsRequest
+	18, // 12: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	45, // 13: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	42, // 14: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	46, // 15: peer.v1.Request.vertex_jobs:type_name -> peer.v1.VertexJobsRequest
+	12, // 16: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	37, // 17: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	61, // 18: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	50, // 19: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	57, // 20: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	59, // 21: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	3,  // 22: peer.v1.Response.error:type_name -> peer.v1.Error
+	24, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	26, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	30, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	36, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
+	65, // 27: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	19, // 28: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	44, // 29: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	48, // 30: peer.v1.Response.jobs:type_name -> peer.v1.JobResult
+	38, // 31: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	62, // 32: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	51, // 33: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	58, // 34: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	54, // 35: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
+	56, // 36: peer.v1.Response.shard_totals:type_name -> peer.v1.ShardTotal
+	34, // 37: peer.v1.Response.merge_lists:type_name -> peer.v1.MergeListsResponse
+	14, // 38: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	4,  // 39: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
+	6,  // 40: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	5,  // 41: peer.v1.Error.moved:type_name -> peer.v1.Redirect
+	9,  // 42: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
+	10, // 43: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	11, // 44: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	7,  // 45: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	17, // 46: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
+	16, // 47: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 48: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	8,  // 49: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
+	22, // 50: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	21, // 51: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	22, // 52: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	20, // 53: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	21, // 54: peer.v1.ListRead.list:type_name -> peer.v1.List
+	22, // 55: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	27, // 56: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	28, // 57: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	32, // 58: peer.v1.MergeListsRequest.kinds:type_name -> peer.v1.MergeKind
+	22, // 59: peer.v1.MergeListsRequest.window:type_name -> peer.v1.Window
+	33, // 60: peer.v1.MergeListsRequest.from:type_name -> peer.v1.MergedEdge
+	21, // 61: peer.v1.MergedEdge.list:type_name -> peer.v1.List
+	20, // 62: peer.v1.MergedEdge.edge:type_name -> peer.v1.Edge
+	33, // 63: peer.v1.MergeListsResponse.edges:type_name -> peer.v1.MergedEdge
+	21, // 64: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
+	9,  // 65: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	39, // 66: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	43, // 67: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	40, // 68: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	7,  // 69: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
+	41, // 70: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 71: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	8,  // 72: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
+	47, // 73: peer.v1.VertexJobsRequest.requests:type_name -> peer.v1.JobRequest
+	49, // 74: peer.v1.JobResult.job:type_name -> peer.v1.VertexJob
+	3,  // 75: peer.v1.JobResult.error:type_name -> peer.v1.Error
+	52, // 76: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
+	9,  // 77: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
+	9,  // 78: peer.v1.ShardTotalsRequest.shard:type_name -> peer.v1.ShardDescriptor
+	49, // 79: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	60, // 80: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	9,  // 81: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	64, // 82: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	66, // 83: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	67, // 84: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	68, // 85: peer.v1.Length.labels:type_name -> peer.v1.LabelCount
+	1,  // 86: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 87: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	87, // [87:88] is the sub-list for method output_type
+	86, // [86:87] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5690,6 +6028,7 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_LookupStrings)(nil),
 		(*Request_ShardRanking)(nil),
 		(*Request_ShardTotals)(nil),
+		(*Request_MergeLists)(nil),
 		(*Request_Mutate)(nil),
 		(*Request_Deliver)(nil),
 		(*Request_EditCounters)(nil),
@@ -5702,14 +6041,14 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_MayLoseData)(nil),
 	}
 	file_peer_v1_calls_proto_msgTypes[18].OneofWrappers = []any{}
-	file_peer_v1_calls_proto_msgTypes[38].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[42].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   64,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

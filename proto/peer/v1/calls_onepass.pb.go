@@ -49,6 +49,8 @@ func (x *Request) AppendWire(b []byte) (_ []byte, ok bool) {
 		b = onepass.AppendMessage(b, 642, choice.ShardRanking, &ok)
 	case *Request_ShardTotals:
 		b = onepass.AppendMessage(b, 650, choice.ShardTotals, &ok)
+	case *Request_MergeLists:
+		b = onepass.AppendMessage(b, 658, choice.MergeLists, &ok)
 	case *Request_Mutate:
 		b = onepass.AppendMessage(b, 114, choice.Mutate, &ok)
 	case *Request_Deliver:
@@ -188,6 +190,16 @@ func (x *Request) MergeWire(d *onepass.Decoder, b []byte) {
 				choice.ShardTotals = new(ShardTotalsRequest)
 			}
 			choice.ShardTotals.MergeWire(d, data)
+		case 658:
+			choice, ok := x.Body.(*Request_MergeLists)
+			if !ok {
+				choice = new(Request_MergeLists)
+				x.Body = choice
+			}
+			if choice.MergeLists == nil {
+				choice.MergeLists = new(MergeListsRequest)
+			}
+			choice.MergeLists.MergeWire(d, data)
 		case 114:
 			choice, ok := x.Body.(*Request_Mutate)
 			if !ok {
@@ -360,6 +372,9 @@ func (x *Response) AppendWire(b []byte) (_ []byte, ok bool) {
 	for _, v := range x.ShardTotals {
 		b = onepass.AppendMessage(b, 650, v, &ok)
 	}
+	if x.MergeLists != nil {
+		b = onepass.AppendMessage(b, 658, x.MergeLists, &ok)
+	}
 	return b, ok
 }
 
@@ -446,6 +461,11 @@ func (x *Response) MergeWire(d *onepass.Decoder, b []byte) {
 		case 650:
 			x.ShardTotals = onepass.Extend(x.ShardTotals, tag, rest)
 			x.ShardTotals[len(x.ShardTotals)-1].MergeWire(d, data)
+		case 658:
+			if x.MergeLists == nil {
+				x.MergeLists = new(MergeListsResponse)
+			}
+			x.MergeLists.MergeWire(d, data)
 		case 322:
 			if x.Dictionary == nil {
 				x.Dictionary = new(DictionaryResponse)
@@ -1966,6 +1986,236 @@ func (x *ListRun) MergeWire(d *onepass.Decoder, b []byte) {
 				list = append(list, uint32(number))
 			}
 			x.NeighborTypes = list
+		default:
+			d.Failed = true
+		}
+	}
+}
+
+// AppendWire implements onepass.Message.
+func (x *MergeListsRequest) AppendWire(b []byte) (_ []byte, ok bool) {
+	if x == nil {
+		return b, true
+	}
+	ok = len(x.unknownFields) == 0
+	for _, v := range x.Kinds {
+		b = onepass.AppendMessage(b, 10, v, &ok)
+	}
+	if len(x.VertexTypes) > 0 {
+		var start int
+		b, start = onepass.Begin(b, 18)
+		for _, v := range x.VertexTypes {
+			b = binary.AppendUvarint(b, uint64(v))
+		}
+		b = onepass.End(b, start)
+	}
+	if len(x.VertexIds) > 0 {
+		var start int
+		b, start = onepass.Begin(b, 26)
+		for _, v := range x.VertexIds {
+			b = binary.LittleEndian.AppendUint64(b, uint64(v))
+		}
+		b = onepass.End(b, start)
+	}
+	if uint64(x.Order) != 0 {
+		b = onepass.AppendVarint(b, 32, uint64(x.Order))
+	}
+	if x.Window != nil {
+		b = onepass.AppendMessage(b, 42, x.Window, &ok)
+	}
+	if len(x.Label) > 0 {
+		b = onepass.AppendString(b, 50, x.Label, &ok)
+	}
+	if protowire.EncodeBool(x.OmitProps) != 0 {
+		b = onepass.AppendVarint(b, 56, protowire.EncodeBool(x.OmitProps))
+	}
+	if x.From != nil {
+		b = onepass.AppendMessage(b, 66, x.From, &ok)
+	}
+	if uint64(x.Limit) != 0 {
+		b = onepass.AppendVarint(b, 72, uint64(x.Limit))
+	}
+	return b, ok
+}
+
+// UnmarshalWire implements onepass.Message.
+func (x *MergeListsRequest) UnmarshalWire(b []byte) (ok bool) {
+	x.Reset()
+	var d onepass.Decoder
+	x.MergeWire(&d, b[:len(b):len(b)])
+	return !d.Failed
+}
+
+// MergeWire is for generated code. It adds the fields in b to x.
+func (x *MergeListsRequest) MergeWire(d *onepass.Decoder, b []byte) {
+	for len(b) > 0 && !d.Failed {
+		tag, number, data, rest := onepass.Cut(b)
+		_, _, b = number, data, rest
+		switch tag {
+		case 10:
+			x.Kinds = onepass.Extend(x.Kinds, tag, rest)
+			x.Kinds[len(x.Kinds)-1].MergeWire(d, data)
+		case 18:
+			list := slices.Grow(x.VertexTypes, onepass.CountVarints(data))
+			for len(data) > 0 {
+				number, data = d.CutVarint(data)
+				list = append(list, uint32(number))
+			}
+			x.VertexTypes = list
+		case 26:
+			list := slices.Grow(x.VertexIds, len(data)/8)
+			for len(data) > 0 {
+				number, data = d.CutFixed64(data)
+				list = append(list, uint64(number))
+			}
+			x.VertexIds = list
+		case 32:
+			x.Order = uint32(number)
+		case 42:
+			if x.Window == nil {
+				x.Window = new(Window)
+			}
+			x.Window.MergeWire(d, data)
+		case 50:
+			x.Label = d.String(data)
+		case 56:
+			x.OmitProps = number != 0
+		case 66:
+			if x.From == nil {
+				x.From = new(MergedEdge)
+			}
+			x.From.MergeWire(d, data)
+		case 72:
+			x.Limit = uint32(number)
+		default:
+			d.Failed = true
+		}
+	}
+}
+
+// AppendWire implements onepass.Message.
+func (x *MergeKind) AppendWire(b []byte) (_ []byte, ok bool) {
+	if x == nil {
+		return b, true
+	}
+	ok = len(x.unknownFields) == 0
+	if uint64(x.VertexType) != 0 {
+		b = onepass.AppendVarint(b, 8, uint64(x.VertexType))
+	}
+	if uint64(x.Type) != 0 {
+		b = onepass.AppendVarint(b, 16, uint64(x.Type))
+	}
+	if uint64(x.Direction) != 0 {
+		b = onepass.AppendVarint(b, 24, uint64(x.Direction))
+	}
+	return b, ok
+}
+
+// UnmarshalWire implements onepass.Message.
+func (x *MergeKind) UnmarshalWire(b []byte) (ok bool) {
+	x.Reset()
+	var d onepass.Decoder
+	x.MergeWire(&d, b[:len(b):len(b)])
+	return !d.Failed
+}
+
+// MergeWire is for generated code. It adds the fields in b to x.
+func (x *MergeKind) MergeWire(d *onepass.Decoder, b []byte) {
+	for len(b) > 0 && !d.Failed {
+		tag, number, data, rest := onepass.Cut(b)
+		_, _, b = number, data, rest
+		switch tag {
+		case 8:
+			x.VertexType = uint32(number)
+		case 16:
+			x.Type = uint32(number)
+		case 24:
+			x.Direction = uint32(number)
+		default:
+			d.Failed = true
+		}
+	}
+}
+
+// AppendWire implements onepass.Message.
+func (x *MergedEdge) AppendWire(b []byte) (_ []byte, ok bool) {
+	if x == nil {
+		return b, true
+	}
+	ok = len(x.unknownFields) == 0
+	if x.List != nil {
+		b = onepass.AppendMessage(b, 10, x.List, &ok)
+	}
+	if x.Edge != nil {
+		b = onepass.AppendMessage(b, 18, x.Edge, &ok)
+	}
+	return b, ok
+}
+
+// UnmarshalWire implements onepass.Message.
+func (x *MergedEdge) UnmarshalWire(b []byte) (ok bool) {
+	x.Reset()
+	var d onepass.Decoder
+	x.MergeWire(&d, b[:len(b):len(b)])
+	return !d.Failed
+}
+
+// MergeWire is for generated code. It adds the fields in b to x.
+func (x *MergedEdge) MergeWire(d *onepass.Decoder, b []byte) {
+	for len(b) > 0 && !d.Failed {
+		tag, number, data, rest := onepass.Cut(b)
+		_, _, b = number, data, rest
+		switch tag {
+		case 10:
+			if x.List == nil {
+				x.List = new(List)
+			}
+			x.List.MergeWire(d, data)
+		case 18:
+			if x.Edge == nil {
+				x.Edge = new(Edge)
+			}
+			x.Edge.MergeWire(d, data)
+		default:
+			d.Failed = true
+		}
+	}
+}
+
+// AppendWire implements onepass.Message.
+func (x *MergeListsResponse) AppendWire(b []byte) (_ []byte, ok bool) {
+	if x == nil {
+		return b, true
+	}
+	ok = len(x.unknownFields) == 0
+	for _, v := range x.Edges {
+		b = onepass.AppendMessage(b, 10, v, &ok)
+	}
+	if protowire.EncodeBool(x.More) != 0 {
+		b = onepass.AppendVarint(b, 16, protowire.EncodeBool(x.More))
+	}
+	return b, ok
+}
+
+// UnmarshalWire implements onepass.Message.
+func (x *MergeListsResponse) UnmarshalWire(b []byte) (ok bool) {
+	x.Reset()
+	var d onepass.Decoder
+	x.MergeWire(&d, b[:len(b):len(b)])
+	return !d.Failed
+}
+
+// MergeWire is for generated code. It adds the fields in b to x.
+func (x *MergeListsResponse) MergeWire(d *onepass.Decoder, b []byte) {
+	for len(b) > 0 && !d.Failed {
+		tag, number, data, rest := onepass.Cut(b)
+		_, _, b = number, data, rest
+		switch tag {
+		case 10:
+			x.Edges = onepass.Extend(x.Edges, tag, rest)
+			x.Edges[len(x.Edges)-1].MergeWire(d, data)
+		case 16:
+			x.More = number != 0
 		default:
 			d.Failed = true
 		}
