@@ -22,6 +22,7 @@ curl -s 127.0.0.1:7401/v1/edges:combine --json '{"op": "INTERSECTION", "a": {"ve
 curl -s 127.0.0.1:7401/v1/edges:combine --json '{"op": "DIFFERENCE", "a": {"vertex": {"type": "user", "id": 1}, "type": "follow"}, "b": {"vertex": {"type": "note", "id": 7}, "type": "like", "direction": "IN"}}'  # → "members":[{"id":"50"
 curl -s 127.0.0.1:7401/v1/edges:combine --json '{"op": "UNION", "a": {"vertex": {"type": "note", "id": 7}, "type": "like", "direction": "IN"}, "b": {"vertex": {"type": "note", "id": 8}, "type": "like", "direction": "IN"}}'  # → "id":"50"
 curl -s 127.0.0.1:7401/v1/edges:intersectMany --json '{"a": {"vertex": {"type": "user", "id": 1}, "type": "follow"}, "vertices": {"types": ["note"], "ids": [7, 8]}, "type": "like", "direction": "IN"}'  # → "id":"50"
+curl -s '127.0.0.1:7401/v1/vertices/user/1/edges/like?via.type=follow&page_size=1'  # → "src":{"type":"user","id":"50"}
 curl -s 127.0.0.1:7401/v1/edges:traverse --json '{"start": {"type": "user", "id": 1}, "steps": [{"type": "follow"}, {"type": "like"}]}'  # → {"vertex":{"type":"note","id":"7"},"depth":2
 
 # Watch changes.

@@ -189,7 +189,7 @@ func isEdgeType(f protoreflect.FieldDescriptor) bool {
 	switch f.Name() {
 	case "type":
 		return f.Parent().Name() != "Vertex"
-	case "edge_types", "viewer_edges":
+	case "edge_types", "extra_types", "viewer_edges":
 		return true
 	}
 	return false

@@ -128,11 +128,15 @@ func TestRestrictedKeyCoversNestedEdgeTypes(t *testing.T) {
 		like, conditions := &pb.Edge{Src: user(1), Type: "like", Dst: note(2)}, []*pb.Condition{{Type: name}}
 		mutations := []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", Conditions: conditions}}
 		tops := []*pb.ListTop{{List: &pb.ListKind{Type: name}, Limit: 1}}
+		extra := &pb.Via{Type: "like", ExtraTypes: []string{name}}
 		for req, method := range map[proto.Message]string{
 			&pb.AddEdgeRequest{Edge: like, Conditions: conditions}:                       "AddEdge",
 			&pb.UpdateEdgeRequest{Edge: like, Conditions: conditions}:                    "UpdateEdge",
 			&pb.ToggleEdgeRequest{Edge: like, Conditions: conditions}:                    "ToggleEdge",
 			&pb.DeleteEdgeRequest{Type: "like", Conditions: conditions}:                  "DeleteEdge",
+			&pb.ListEdgesRequest{Type: name, Via: &pb.Via{Type: "like"}}:                 "ListEdges",
+			&pb.ListEdgesRequest{Type: "like", Via: &pb.Via{Type: name}}:                 "ListEdges",
+			&pb.ListEdgesRequest{Type: "like", Via: extra}:                               "ListEdges",
 			&pb.MutateEdgesRequest{Mutations: mutations}:                                 "MutateEdges",
 			&pb.ClearEdgesRequest{Type: name}:                                            "ClearEdges",
 			&pb.GetVerticesRequest{ViewerEdges: []string{"like"}, TopLabels: tops}:       "GetVertices",

@@ -26,6 +26,10 @@ func (f *fakeBackend) IntersectMany(
 	return make([]query.ManyResult, len(q.Lists)), nil, f.read(ctx)
 }
 
+func (f *fakeBackend) ListVia(ctx context.Context, _ graph.ReadOptions, _ query.ViaQuery) (query.ViaPage, error) {
+	return query.ViaPage{}, f.read(ctx)
+}
+
 func (f *fakeBackend) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
 	return make([]graph.JobResult, len(reqs)), f.read(ctx)
 }

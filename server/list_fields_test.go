@@ -57,6 +57,7 @@ edges:
 		"include_hidden": func(r *pb.ListEdgesRequest) { r.IncludeHidden = true },
 		"consistency":    nil,
 		"allow_packed":   nil,
+		"via":            nil, // It selects another kind of query.
 	}
 
 	base := &pb.ListEdgesRequest{Vertex: user(1), Type: "rate", Direction: pb.Direction_OUT}
@@ -110,6 +111,7 @@ func TestNewListOptionsWaitForTheFeatureLevel(t *testing.T) {
 	env := serveBackend(t, upgradingBackend{newFakeBackend()}, nil)
 	for field, req := range map[string]*pb.ListEdgesRequest{
 		"include_hidden": {Vertex: user(1), Type: "like", IncludeHidden: true},
+		"via":            {Vertex: user(1), Type: "like", Via: &pb.Via{Type: "follow"}},
 	} {
 		_, err := env.graph.ListEdges(testCtx(t), req)
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)

@@ -13,6 +13,9 @@ import (
 )
 
 func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
+	if req.GetVia() != nil {
+		return s.listEdgesVia(ctx, req)
+	}
 	if req.GetIncludeHidden() {
 		if err := s.requireListOptions("include_hidden"); err != nil {
 			return nil, err

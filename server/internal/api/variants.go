@@ -93,16 +93,21 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 	if err != nil {
 		return edgeList{}, err
 	}
-	l := edgeList{
-		ListKey:  graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir},
+	return edgeList{
+		ListKey:  graph.ListKey{Vertex: v, Type: lowestID(variants), Dir: k.dir},
 		neighbor: k.neighbor,
 		variants: variants,
 		label:    k.label,
-	}
+	}, nil
+}
+
+// lowestID returns the ID that stands for all variants. See edgeList.
+func lowestID(variants []*graph.EdgeTypeDef) graph.EdgeType {
+	id := variants[0].ID
 	for _, def := range variants[1:] {
-		l.Type = min(l.Type, def.ID)
+		id = min(id, def.ID)
 	}
-	return l, nil
+	return id
 }
 
 // addCounts adds the lookups that count the edges of l. There is one for each destination vertex type.
