@@ -25,7 +25,7 @@ var typedMethods = map[string][]string{
 	"Graph.GetEdge":         {"getEdge"},
 	"Graph.HasEdge":         {"hasEdge"},
 	"Graph.HasEdges":        {"hasEdges"},
-	"Graph.ListEdges":       {"listEdges", "edges"},
+	"Graph.ListEdges":       {"listEdges", "listEdgesVia", "edges"},
 	"Graph.CountEdges":      {"countEdges", "topLabels"},
 	"Graph.BatchCountEdges": {"batchCountEdges"},
 	"Graph.GetVertices":     {"getVertices"},

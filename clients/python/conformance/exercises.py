@@ -18,6 +18,7 @@ CONDITIONS = [lianadb.Condition("block", reverse=True, absent=True)]
 WINDOW = lianadb.Window(TIME, TIME + timedelta(days=1), allow_1970=True)
 METRIC_WINDOW = lianadb.MetricWindow("views", since=WINDOW.since, until=WINDOW.until)
 KIND = lianadb.ListKind("like", incoming=True, neighbor_type="user", label="heart")
+VIA = lianadb.Via("follow", incoming=True, neighbor_type="user", label="close", limit=3, extra_types=["like"])
 
 DETAILS: Options = {"properties": {"via": "web"}, "time": TIME, "expire_at": TIME}
 BATCH: Options = {"request_id": "r", "wait_for_inverse": False, "allow_1970": True}
@@ -64,6 +65,7 @@ EXERCISES = {
     "has_edge": [call(*EDGE)],
     "has_edges": [call([("user", ids[0])], "like", [("note", ids[0])], include_details=True) for ids in ID_LISTS],
     "list_edges": [call(NOTE, "like", page_token="p", **PAGE)],
+    "list_edges_via": [call(NOTE, "like", VIA)],
     "edges": [call(NOTE, "like", **PAGE)],
     "count_edges": [call(NOTE, "like", label="heart", **FILTER)],
     "batch_count_edges": [call("note", ids, [KIND], window=WINDOW) for ids in ID_LISTS],

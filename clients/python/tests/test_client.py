@@ -89,6 +89,17 @@ def test_an_empty_batch_returns_nothing(liana_client: lianadb.Client) -> None:
     assert (feed.incoming, feed.viewer_edges) == ({"like": []}, {"like": []})
 
 
+def test_a_timeline_merges_lists(liana_client: lianadb.Client) -> None:
+    session = liana_client.session()
+    for user in (701, 702):
+        session.add_edge("user:700", "follow", ("user", user))
+        session.add_edge(("user", user), "like", "note:700")
+
+    page = session.list_edges_via("user:700", "like", lianadb.Via("follow"))
+    assert ([edge.src.id for edge in page.edges], page.limit_reached) == (["702", "701"], False)
+    assert session.list_edges_via("user:700", "like", lianadb.Via("follow", limit=1)).limit_reached
+
+
 SCHEMA = """
 vertices: [{name: user}, {name: post, metrics: [{name: claps}]}]
 edges: [{name: react, from: user, to: post, labels: one}, {name: save, from: user, to: post}]

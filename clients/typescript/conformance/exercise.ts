@@ -52,6 +52,9 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   hasEdge: (api, read) => [api.hasEdge(edge, read)],
   hasEdges: (api, read) => [api.hasEdges([edge], read), api.hasEdges([edge], { includeDetails: true })],
   listEdges: (api, read) => [api.listEdges({ ...listQuery, includeHidden: true, ...read })],
+  listEdgesVia: (api, read) => [
+    api.listEdgesVia({ ...list, via: { ...labeled, limit: 3, extraTypes: ["like"] }, ...read }),
+  ],
   edges: (api, read) => [first(api.edges({ ...listQuery, ...read }))],
   countEdges: (api, read) => [api.countEdges({ ...list, label: "label", ...read })],
   batchCountEdges: (api, read) => [api.batchCountEdges([note], { lists: [labeled], window, ...read })],

@@ -275,15 +275,28 @@ export class Api {
 
   /** Returns one page of a list. `nextPageToken` is empty after the last page. */
   async listEdges(
-    query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked">,
+    query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked" | "via">,
   ): Promise<{ edges: StoredEdge[]; nextPageToken: string }> {
     const { edges, nextPageToken } = await this.#read(graphRpc.listEdges, query);
     return { edges: edges.map(toEdge), nextPageToken };
   }
 
+  /**
+   * Returns one page of the merged lists of the neighbors that `via` selects, ordered by time. The other fields
+   * describe those lists, so `{ vertex: me, via: { type: "follow" }, type: "published" }` reads a timeline.
+   * `limitReached` is true if `via.limit` has left out some neighbors.
+   */
+  async listEdgesVia(
+    query: List &
+      Query<graph.ListEdgesRequest, keyof List | "allowPacked" | "skip" | "includeHidden"> & { via: object },
+  ): Promise<{ edges: StoredEdge[]; nextPageToken: string; limitReached: boolean }> {
+    const { edges, nextPageToken, viaLimitReached } = await this.#read(graphRpc.listEdges, query);
+    return { edges: edges.map(toEdge), nextPageToken, limitReached: viaLimitReached };
+  }
+
   /** Iterates over a list, by default from the newest edge. The time limit applies to each page. */
   async *edges(
-    query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked">,
+    query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked" | "via">,
   ): AsyncGenerator<StoredEdge, void> {
     for (;;) {
       const { edges, nextPageToken } = await this.listEdges(query);

@@ -114,6 +114,8 @@ test("queries and jobs", async () => {
   assert.equal((await collect(union)).map(({ id }) => id).join(), "11,12");
   assert.equal((await session.intersectMany([note(10)], { a: follows, ...likes }))[0]?.members[0]?.id, "11");
   assert.equal((await collect(session.edges({ vertex: user(11), type: "like", skip: 1, pageSize: 1 }))).length, 1);
+  const timeline = await session.listEdgesVia({ vertex: user(10), via: { type: "follow" }, type: "like" });
+  assert.deepEqual([timeline.edges.map(({ src }) => src.id), timeline.limitReached], [["11", "11"], false]);
   const reached = await session.traverse({ start: user(10), steps: [{ type: "follow" }, { type: "like" }] });
   assert.deepEqual([reached.vertices.map(({ depth }) => depth), reached.truncations], [[1, 2, 2], []]);
   assert.equal((await session.getRanking("top", { limit: 1 })).since, undefined);

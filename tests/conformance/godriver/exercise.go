@@ -134,6 +134,10 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		page := client.Page{Order: client.OldestFirst, Size: 1, Token: "page", Skip: 1, OmitDetails: true}
 		page.IncludeHidden = true
 		x.add(x.c.ListEdges(ctx, labeled, page))
+	case "listEdgesVia":
+		kind := client.ListKind{Type: "follow", Incoming: true, NeighborType: "user", Label: "close"}
+		via := client.Via{Edges: kind, Limit: 1, ExtraTypes: []string{"like"}}
+		x.add(x.c.ListEdgesVia(ctx, labeled, via, client.Page{}))
 	case "edges":
 		x.add(first(x.c.Edges(ctx, labeled, client.OldestFirst)))
 	case "countEdges":

@@ -18,12 +18,12 @@ from lianadb._results import (
     Backfill, Cause, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
     IncrResult, Intersection, Jobs, LabelCounts, MemberCount, MemberPage, MutationResult, PeriodRange, QuotaStatus,
     RankedVertex, Ranking, ReachedVertex, RejectedVertex, SetMember, ToggleResult, Totals, Traversal, TraversalLimit,
-    Truncation, VertexJob, VertexState, VerticesRejectedError, WindowColumn, WindowSum, WriteResult,
+    Truncation, VertexJob, VertexState, VerticesRejectedError, ViaPage, WindowColumn, WindowSum, WriteResult,
 )
 from lianadb._session import COOKIE_NAME
 from lianadb._types import (
     Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation, Order, Quota, SetOp, Step,
-    Vertex, VertexLike, Window,
+    Vertex, VertexLike, Via, Window,
 )
 
 __all__ = [
@@ -36,6 +36,6 @@ __all__ = [
     "QuotaExceededError", "QuotaStatus", "RankedVertex", "Ranking", "ReachedVertex", "RejectedVertex", "SetMember",
     "SetOp", "Step", "ToggleResult", "Totals", "Traversal", "TraversalLimit", "Truncation", "UnauthorizedError",
     "UnavailableError", "Vertex", "VertexBusyError", "VertexInactiveError", "VertexJob", "VertexLike", "VertexState",
-    "VerticesRejectedError", "Window", "WindowColumn", "WindowSum", "WriteResult", "WriteTooOldError",
+    "VerticesRejectedError", "Via", "ViaPage", "Window", "WindowColumn", "WindowSum", "WriteResult", "WriteTooOldError",
     "WrongClusterError", "pb", "rpc",
 ]

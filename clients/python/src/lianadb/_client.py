@@ -23,18 +23,18 @@ from lianadb._pool import Pool
 from lianadb._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
     MemberCount, MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Totals, Traversal, VertexJob,
-    VerticesRejectedError, WindowSum, WriteResult, count_of, counter_of, edge_of, edge_page_of, incr_results_of, job_of,
-    jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of, quota_of, range_of,
-    ranking_of, totals_of, traversal_of, vertex_of,
+    VerticesRejectedError, ViaPage, WindowSum, WriteResult, count_of, counter_of, edge_of, edge_page_of,
+    incr_results_of, job_of, jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of,
+    quota_of, range_of, ranking_of, totals_of, traversal_of, vertex_of,
 )
 from lianadb._retry import Emit
 from lianadb._session import Tracker
 from lianadb._transport import AsyncTransport, Steps, Transport
 from lianadb._types import (
     Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation, Order, Quota, SetOp, Step,
-    Vertex, VertexLike, Window, set_ids, split_vertex, to_batch, to_cause, to_conditions, to_counter, to_direction,
+    Vertex, VertexLike, Via, Window, set_ids, split_vertex, to_batch, to_cause, to_conditions, to_counter, to_direction,
     to_edge, to_edge_list, to_increment, to_list, to_list_kind, to_list_tops, to_metric_window, to_micros, to_mutation,
-    to_quota, to_step, to_uniform_batch, to_units, to_update_mask, to_vertex, to_wait, to_window,
+    to_quota, to_step, to_uniform_batch, to_units, to_update_mask, to_vertex, to_via, to_wait, to_window,
 )
 
 type Items[T] = Generator[Emit[T] | Any, Any]
@@ -420,6 +420,25 @@ class _BaseClient:
             page_token=page_token, omit_details=omit_details, include_hidden=include_hidden, allow_packed=True,
         )
         return edge_page_of((yield from self._call(rpc.ListEdges, request)), vertex_of(request.vertex))
+
+    @_operation
+    def list_edges_via(
+        self, vertex: VertexLike, type: str, via: Via, *, incoming: bool = False, label: str = "",
+        neighbor_type: str = "", window: Window | None = None, order: Order = Order.NEWEST_FIRST, page_size: int = 100,
+        page_token: str = "", omit_details: bool = False,
+    ) -> Steps[ViaPage]:
+        """Returns one page of the merged lists of the neighbors that `via` selects, ordered by time.
+
+        The other arguments describe the lists of those neighbors, so `list_edges_via(me, "published", Via("follow"))`
+        reads a timeline.
+        """
+        request = pb.ListEdgesRequest(
+            vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), label=label,
+            neighbor_type=neighbor_type, window=to_window(window), order=order.name, page_size=page_size,
+            page_token=page_token, omit_details=omit_details, via=to_via(via),
+        )
+        response = yield from self._call(rpc.ListEdges, request)
+        return ViaPage([edge_of(e) for e in response.edges], response.next_page_token, response.via_limit_reached)
 
     @_iteration
     def edges(

@@ -153,6 +153,15 @@ class EdgePage:
 
 
 @dataclass(slots=True)
+class ViaPage:
+    """A page of merged lists. If `limit_reached` is true, the limit of `Via` has left out some neighbors."""
+
+    edges: list[Edge]
+    next_page_token: str
+    limit_reached: bool
+
+
+@dataclass(slots=True)
 class LabelCounts:
     """The counts of the most used labels in descending order, and the sum of the counts of all other labels."""
 

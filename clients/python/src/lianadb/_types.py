@@ -128,6 +128,22 @@ class EdgeList:
 
 
 @dataclass(frozen=True, slots=True)
+class Via:
+    """Selects the neighbors whose lists `list_edges_via` merges. It uses the newest `limit` edges, by default 10,000.
+
+    `extra_types` names up to 3 further edge types whose lists are merged, with the same direction and filters.
+    """
+
+    type: str
+    _: KW_ONLY
+    incoming: bool = False
+    neighbor_type: str = ""
+    label: str = ""
+    limit: int | None = None
+    extra_types: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Step:
     """One hop of a traversal. It follows up to `limit` edges from each vertex, by default 1,000."""
 
@@ -353,6 +369,13 @@ def to_edge_list(edges: EdgeList, field: str) -> pb.EdgeList:
     return pb.EdgeList(
         vertex=to_vertex(edges.vertex, f"{field}.vertex"), type=edges.type, direction=to_direction(edges.incoming),
         neighbor_type=edges.neighbor_type, window=to_window(edges.window),
+    )
+
+
+def to_via(via: Via) -> pb.Via:
+    return pb.Via(
+        type=via.type, direction=to_direction(via.incoming), neighbor_type=via.neighbor_type, label=via.label,
+        limit=via.limit, extra_types=to_list(via.extra_types, "via.extra_types"),
     )
 
 

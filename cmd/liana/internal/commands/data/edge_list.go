@@ -22,6 +22,7 @@ const (
 
 type listFlags struct {
 	readFlags
+	via                               viaFlags
 	in, oldest, byID, descending, all bool
 	includeHidden                     bool
 	limit                             int64
@@ -53,6 +54,8 @@ func (f *listFlags) register(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("oldest", "by-id")
 	cmd.MarkFlagsMutuallyExclusive("since", "by-id")
 	cmd.MarkFlagsMutuallyExclusive("until", "by-id")
+
+	f.via.register(cmd)
 }
 
 // request builds the request for the first page.
@@ -80,6 +83,9 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 		IncludeHidden: f.includeHidden,
 		Consistency:   f.consistency,
 	}
+	if request.Via, err = f.via.parse(args[2:]); err != nil {
+		return nil, err
+	}
 	request.Window, err = f.window.Window(time.Now())
 	return request, err
 }
@@ -100,15 +106,21 @@ func (f *listFlags) order() lianav1.Order {
 func newEdgeListCommand(env *cli.Env) *cobra.Command {
 	flags := new(listFlags)
 	cmd := &cobra.Command{
-		Use:   "list VERTEX TYPE",
+		Use:   "list VERTEX TYPE [TYPE...]",
 		Short: "List the edges of a vertex, newest first",
+		Long: `List the edges of a vertex, newest first.
+
+With --via, list the edges of the vertex's neighbors instead, merged by time. You can then give up
+to four edge types.`,
 		Example: `  liana edge list note:7 like --in --limit 10
   liana edge list user:42 like --oldest --since -30d
   liana edge list user:42 like --neighbor-type comment
   liana edge list user:1 bookmark --label travel
   liana edge list user:42 published --include-hidden
+  liana edge list user:42 published --via follow
+  liana edge list user:42 like favorite --in --via published --via-limit 100
   liana edge list note:7 like --in --all -o json`,
-		Args: cobra.ExactArgs(2),
+		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := flags.request(args)
 			if err != nil {
@@ -145,6 +157,11 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 			return err
 		}
 
+		if resp.GetViaLimitReached() && !pages.viaLimitReached {
+			pages.viaLimitReached = true
+			fmt.Fprintln(env.Stderr, "only the neighbors with the newest edges were used; see --via-limit")
+		}
+
 		next := resp.GetNextPageToken()
 		if next == "" || int64(pages.printed) == limit {
 			if next != "" && !env.Out.JSON {
@@ -162,8 +179,9 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 // a single table or, in JSON mode, a single ListEdgesResponse.
 type edgePagePrinter struct {
 	cli.Printer
-	table   edgeTable
-	printed int
+	table           edgeTable
+	printed         int
+	viaLimitReached bool // on any page
 }
 
 func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
@@ -204,9 +222,12 @@ func (p *edgePagePrinter) end(nextPageToken, token string) error {
 	if p.printed == 0 {
 		head = "{\"edges\":[]"
 	}
-	// Marshaling strings cannot fail. tail[1:] drops the opening brace, so that the fields become
+
+	fields := map[string]any{"next_page_token": nextPageToken, "token": token, "via_limit_reached": p.viaLimitReached}
+
+	// Marshaling these values cannot fail. tail[1:] drops the opening brace, so that the fields become
 	// part of the enclosing JSON object.
-	tail, _ := json.Marshal(map[string]string{"next_page_token": nextPageToken, "token": token})
+	tail, _ := json.Marshal(fields)
 	if _, err := fmt.Fprintf(p.W, "%s,%s\n", head, tail[1:]); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}

@@ -128,18 +128,28 @@ public class AsyncLiana {
     }
 
     public CompletableFuture<Page<Edge>> listEdges(EdgeList list, int pageSize, String pageToken) {
+        var request = listRequest(list, pageSize, pageToken).setAllowPacked(true).build();
+        return start(GraphGrpc.getListEdgesMethod(), request,
+                r -> new Page<>(Protos.edges(list.vertex(), r), r.getNextPageToken()));
+    }
+
+    public CompletableFuture<ViaPage> listEdgesVia(EdgeList list, Via via, int pageSize, String pageToken) {
+        var request = listRequest(list, pageSize, pageToken).setVia(via.toProto()).build();
+        return start(GraphGrpc.getListEdgesMethod(), request, ViaPage::fromProto);
+    }
+
+    private static ListEdgesRequest.Builder listRequest(EdgeList list, int pageSize, String pageToken) {
         ListKind kind = list.kind();
         var request = ListEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setNeighborType(kind.neighborType()).setLabel(kind.label())
                 .setWindow(list.window()).setOrder(list.order().toProto()).setPageSize(pageSize)
-                .setOmitDetails(list.omitDetails()).setIncludeHidden(list.includeHidden()).setAllowPacked(true);
+                .setOmitDetails(list.omitDetails()).setIncludeHidden(list.includeHidden());
         if (pageToken == null || pageToken.isEmpty()) {
             request.setSkip(list.skip());
         } else {
             request.setPageToken(pageToken);
         }
-        return start(GraphGrpc.getListEdgesMethod(), request.build(),
-                r -> new Page<>(Protos.edges(list.vertex(), r), r.getNextPageToken()));
+        return request;
     }
 
     /** Passes each edge of a list to the action, in order. Cancel the future to stop after the current page. */

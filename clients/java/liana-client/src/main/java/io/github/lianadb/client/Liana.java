@@ -143,6 +143,18 @@ public class Liana {
         return await(calls.listEdges(list, pageSize, pageToken));
     }
 
+    /**
+     * Returns a page of the merged lists of a vertex's neighbors, ordered by time. {@code via} selects the neighbors of
+     * the list's vertex, and the rest of {@code list} describes their lists. This call reads a timeline:
+     *
+     * <pre>{@code
+     * liana.listEdgesVia(me.out("published"), Via.of(ListKind.out("follow")), 50, null)
+     * }</pre>
+     */
+    public ViaPage listEdgesVia(EdgeList list, Via via, int pageSize, String pageToken) {
+        return await(calls.listEdgesVia(list, via, pageSize, pageToken));
+    }
+
     /** Iterates over a list, and fetches its pages as needed. The timeout applies to each page. */
     public Pages<Edge> edges(EdgeList list) {
         // The first page is small, because callers often stop early.

@@ -68,6 +68,7 @@ final class Exercise {
             case "hasEdge" -> liana.hasEdge(EDGE);
             case "hasEdges" -> List.of(liana.hasEdges(List.of(EDGE)), liana.getEdges(List.of(EDGE)));
             case "listEdges" -> liana.listEdges(LIST.withoutDetails().withHidden(), 9, "page");
+            case "listEdgesVia" -> liana.listEdgesVia(LIST, Via.of(KIND).withLimit(3).withExtraTypes("like"), 9, null);
             case "edges" -> liana.edges(LIST.withSkip(3)).stream().findFirst();
             case "countEdges" -> liana.countEdges(LIST);
             case "batchCountEdges" -> liana.batchCountEdges(List.of(NOTE), List.of(KIND), TIME, LATER);

@@ -200,6 +200,21 @@ class ClientTest {
     }
 
     @Test
+    void timelinesMergeListsAndHiddenEdgesCanBeListed() {
+        Edge like = Edge.of(user(131), "like", note(131)).withTime(TIME);
+        session.addEdge(like);
+        session.addEdge(Edge.of(user(130), "follow", user(131)));
+        EdgeList likes = user(130).out("like");
+        Via follows = Via.of(ListKind.out("follow"));
+        assertEquals(new ViaPage(List.of(like), "", false), session.listEdgesVia(likes, follows, 10, ""));
+
+        session.hideVertex(user(131));
+        session.waitForJob(user(131));
+        assertEquals(List.of(), session.linearizable().listEdgesVia(likes, follows, 10, "").items());
+        assertEquals(List.of(like), session.listEdges(user(131).out("like").withHidden(), 10, "").items());
+    }
+
+    @Test
     void countersCanBeSetAndDeleted() {
         Counter views = note(13).metric("views");
         session.setCounter(views, 5);
