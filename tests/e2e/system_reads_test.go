@@ -19,6 +19,7 @@ func systemReads() []clientOp {
 		{"Graph.BatchCountEdges", 5, (*systemClient).batchCountEdges},
 		{"Graph.GetVertices", 4, (*systemClient).getVertices},
 		{"Graph.ListEdges", 3, (*systemClient).listEdges},
+		{"timeline", 2, (*systemClient).listEdgesVia},
 		{"Graph.CombineLists", 3, (*systemClient).combineLists},
 		{"Graph.IntersectMany", 2, (*systemClient).intersectMany},
 		{"Graph.Traverse", 2, (*systemClient).traverse},
