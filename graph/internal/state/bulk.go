@@ -103,7 +103,7 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 			return "the edge type is not in the schema"
 		case def.MaxOutDegree > 0:
 			return fmt.Sprintf("edge type %q has a max_out_degree, which a bulk load cannot enforce", def.Name)
-		case slices.ContainsFunc(bl.lists.totals, func(x codec.Total) bool {
+		case slices.ContainsFunc(bl.lists.totals, func(x codec.EdgeCount) bool {
 			return x.Type == t && x.Edges != [4]uint64{}
 		}):
 			if bl.meta.lineage != nil { // After a split, the totals are only upper bounds.

@@ -18,7 +18,7 @@ import (
 //
 // A malformed list would stop every replica at the next write to it. A list that spans several parts
 // is nevertheless verified only page by page, because reading all of it could block the shard for long.
-func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, err error) {
+func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.EdgeCounts, err error) {
 	const typicalRowBytes = 80
 	rows = make([]kv.Row, 0, len(content)/typicalRowBytes)
 	totals = slices.Clone(bl.Load.Totals)

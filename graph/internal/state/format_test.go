@@ -107,7 +107,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd deliver after split", d.Encode())
 	line("cmd set owners", codec.EncodeSetOwners(graph.InitialOwners(2)))
 	line("cmd split", codec.Split{Child: 5, At: 700}.Encode())
-	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
+	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.EdgeCounts{{Type: 1, Edges: [4]uint64{4, 5}}}}
 	line("lineage", f.Encode())
 	line("stream out", codec.EncodeStreams(&codec.Stream{
 		Remote: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5},
@@ -166,7 +166,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	w.Reset()
 	w.Add(&codec.Record{Position: 5, Kind: codec.RecUpdate, Neighbor: 9, Props: []byte("p"), OldLabels: []byte("o")})
 	line("row with old labels", w.Buf)
-	line("totals hidden", codec.Totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
+	line("totals hidden", codec.EdgeCounts{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
 	line("cmd set stage", codec.StageChange{Incident: 7, From: codec.RepairFromLogs, To: codec.RepairEnding}.Encode())
 	line("cmd recover", codec.Recover{
@@ -383,7 +383,7 @@ func sampleUploadState() codec.UploadState {
 		},
 		Schema: []byte("s"),
 		Load: codec.LoadProgress{
-			LockPosition: 13, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
+			LockPosition: 13, Totals: codec.EdgeCounts{{Type: 1, Edges: [4]uint64{4, 5}}},
 		},
 	}
 }
@@ -640,7 +640,7 @@ func FuzzDecoders(f *testing.F) {
 		fuzzEncoding(t, b, func(c codec.MarkCommands) []byte { return codec.EncodeMarks(c...) })
 		fuzzEncoding(t, b, func(c []codec.JobStep) []byte { return codec.EncodeJobSteps(c...) })
 		fuzzEncoding(t, b, func(c []codec.JobEnd) []byte { return codec.EncodeJobEnds(c...) })
-		_, _ = codec.DecodeTotals(b)
+		_, _ = codec.DecodeEdgeCounts(b)
 		_, _ = codec.Decode[[]graph.EdgeName](b)
 		fuzzFields[codec.UploadCommand](t, b)
 		fuzzFields[codec.UploadState](t, b)

@@ -145,7 +145,7 @@ func (md *metadata) publishOwners(views *view.Publisher) bool {
 
 // split assigns all slots >= at to a child shard and returns the child's metadata. pos is the parent's
 // change log position at the split, and totals are the edge counts that the child inherits.
-func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, totals codec.Totals) *metadata {
+func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, totals codec.EdgeCounts) *metadata {
 	own := md.own
 	if md.lineage == nil {
 		md.lineage = &codec.Lineage{Root: own.Shard, First: own.First, Last: own.Last}

@@ -49,7 +49,7 @@ func (p *purger) start(since uint64) {
 		return
 	}
 	p.lists.totals = slices.DeleteFunc(p.lists.totals,
-		func(t codec.Total) bool { return schema.EdgeTypeDropped(t.Type) })
+		func(t codec.EdgeCount) bool { return schema.EdgeTypeDropped(t.Type) })
 	if p.running != nil {
 		since = min(since, p.running.Since)
 	}
