@@ -25,7 +25,8 @@ See docs/backup.md.`
 
 const vertexHideHelp = `Start a background job that hides a vertex's edges from all lists and counts.
 The vertex also leaves all rankings. Its counters keep their values.
-New edges to or from the vertex are rejected until you unhide it with "liana vertex unhide".`
+New edges to or from the vertex are rejected until you unhide it with "liana vertex unhide".
+An edge type with "conflicts" stores them as hidden instead.`
 
 const vertexUnhideHelp = `Start a background job that makes a hidden vertex's edges visible again.
 Edges to or from other hidden vertices stay hidden.
