@@ -274,6 +274,22 @@ func (c *systemClient) incrementPeriods() error {
 	return c.incrementCounters(slices.DeleteFunc(names, func(n counterName) bool { return !c.mayWriteCounter(n) }))
 }
 
+// incrementDeletedVertex increments a metric with periods after a deletion of its vertex. Random deletions rarely
+// reach the few vertices that have counters. It always uses the same one, so that the others still accept old times.
+func (c *systemClient) incrementDeletedVertex() error {
+	n := c.model.countersWithPeriods()[0]
+	if !c.model.deleted[n.vertex] && c.mayChangeVertex(n.vertex) {
+		if err := c.runVertexJob(vertexDelete, n.vertex); err != nil {
+			return err
+		}
+	}
+
+	if !c.mayWriteCounter(n) {
+		return nil
+	}
+	return c.incrementCounters([]counterName{n})
+}
+
 // changeSummedEdge changes an author or a like of a vertex that has counters. Random edges rarely reach those.
 func (c *systemClient) changeSummedEdge() error {
 	return c.changeSummedEdgeOf(drawFrom(c.rng, c.model.countersWithPeriods()...).vertex)

@@ -35,6 +35,7 @@ func systemWrites() []clientOp {
 		{"rate as a hidden user", 2, (*systemClient).rateAsHiddenUser},
 		{"Counters.IncrBy Counters.BatchIncrBy", 5, (*systemClient).increment},
 		{"increment metrics with periods", 4, (*systemClient).incrementPeriods},
+		{"increment a deleted vertex", 1, (*systemClient).incrementDeletedVertex},
 		{"change an edge of a sum", 4, (*systemClient).changeSummedEdge},
 		{"Counters.Set", 1, (*systemClient).setCounter},
 		{"Counters.Delete", 1, (*systemClient).deleteCounter},
@@ -236,6 +237,7 @@ func (c *systemClient) rateAsHiddenUser() error {
 			continue
 		}
 
+		c.s.count("add of a hidden source")
 		m := c.drawMutationOf(e, pb.MutationOp_ADD, pb.MutationOp_UPSERT)
 		return c.writeEdges(c.drawWrite([]edgeMutation{m}), drawFrom[edgeSender](c.rng, c.sendSingle, c.sendBatch))
 	}
