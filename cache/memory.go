@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +15,7 @@ import (
 // Memory is the node's one cache, in which entries compete with pages and counts. Package pagecache describes the
 // methods.
 type Memory interface {
-	GetEntry(buf *[]byte, key [3]uint64) []byte
+	GetEntry(buf []byte, key [3]uint64) (value, rest []byte)
 	PutEntry(key [3]uint64, value []byte)
 	EntryBytes() int
 }
@@ -28,7 +27,6 @@ type MemoryTier struct {
 	top    *TopK
 	memory Memory // nil if in-memory caching is disabled
 	start  time.Time
-	misses sync.Pool // holds *memoryMisses
 	stats  MemoryStats
 
 	// Each key in memory includes the generation of its slot, so incrementing that hides the slot's entries. It
@@ -56,24 +54,9 @@ const memoryHeaderBytes = 12
 // typicalValueBytes is the size of the packed counts of a vertex in memory.
 const typicalValueBytes = 64
 
-// memoryMisses holds the requests that one call passes to the next tier.
-type memoryMisses struct {
-	reqs        []Request
-	got         []Entry
-	indexes     []int    // in the requests of the call
-	generations []uint32 // before the load
-	buf         []byte   // for the small entries that the call finds, which outlive it
-}
-
 // NewMemoryTier returns a MemoryTier that loads missing entries from next. If memory is nil, it only tracks hot keys.
 func NewMemoryTier(next Source, top *TopK, memory Memory) *MemoryTier {
-	return &MemoryTier{
-		next:   next,
-		top:    top,
-		memory: memory,
-		start:  time.Now(),
-		misses: sync.Pool{New: func() any { return new(memoryMisses) }},
-	}
+	return &MemoryTier{next: next, top: top, memory: memory, start: time.Now()}
 }
 
 // Stats returns the tier's counters.
@@ -106,65 +89,51 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 		return m.next.Load(ctx, reqs, got)
 	}
 
-	misses := m.misses.Get().(*memoryMisses)
-	defer m.release(misses)
-
-	now := uint32(time.Since(m.start) / time.Second)
-	m.lookup(reqs, got, now, misses)
-	if len(misses.reqs) == 0 {
-		return nil
-	}
-
-	// Even a load that fails may return some entries.
-	err := m.next.Load(ctx, misses.reqs, misses.got)
-	for j, i := range misses.indexes {
-		got[i] = misses.got[j]
-		if !got[i].IsZero() {
-			m.put(&reqs[i].Key, misses.generations[j], &got[i], now)
-		}
-	}
-	return err
-}
-
-func (m *MemoryTier) release(misses *memoryMisses) {
-	clear(misses.got)
-	*misses = memoryMisses{misses.reqs[:0], misses.got[:0], misses.indexes[:0], misses.generations[:0], nil}
-	m.misses.Put(misses)
-}
-
-// lookup stores the hits in got, and adds the other requests to misses.
-func (m *MemoryTier) lookup(reqs []Request, got []Entry, now uint32, misses *memoryMisses) {
+	var missing []int
+	var keys [][3]uint64 // of the missing entries
 	var stale uint64
-	misses.buf = make([]byte, 0, len(reqs)*typicalValueBytes)
+	now := uint32(time.Since(m.start) / time.Second)
+	buf := make([]byte, 0, len(reqs)*typicalValueBytes)
 	for i := range reqs {
-		req := &reqs[i]
-		generation := m.generations[req.Key.Slot].Load()
-		data, at, found := decodeMemoryValue(m.memory.GetEntry(&misses.buf, memoryKey(&req.Key, generation)), now)
-		if found && at >= req.Min {
-			got[i] = Entry{At: at, Data: data, Kind: req.Key.Kind, Origin: FromMemory}
+		// The key is made before the load, so that an invalidation during the load also hides its result.
+		key := m.keyOf(&reqs[i].Key)
+		value, rest := m.memory.GetEntry(buf, key)
+		buf = rest
+
+		data, at, found := decodeMemoryValue(value, now)
+		if found && at >= reqs[i].Min {
+			got[i] = Entry{At: at, Data: data, Kind: reqs[i].Key.Kind, Origin: FromMemory}
 			continue
 		}
 
 		if found {
 			stale++
 		}
-
-		// The generation is saved before the load, so that an invalidation during the load also hides its result.
-		misses.reqs = append(misses.reqs, *req)
-		misses.got = append(misses.got, Entry{})
-		misses.indexes = append(misses.indexes, i)
-		misses.generations = append(misses.generations, generation)
+		missing, keys = append(missing, i), append(keys, key)
 	}
 
-	m.stats.Hits.Add(uint64(len(reqs) - len(misses.reqs)))
-	m.stats.Absent.Add(uint64(len(misses.reqs)) - stale)
+	m.stats.Hits.Add(uint64(len(reqs) - len(missing)))
+	if len(missing) == 0 {
+		return nil
+	}
+	m.stats.Absent.Add(uint64(len(missing)) - stale)
 	m.stats.Stale.Add(stale)
+
+	// Even a load that fails may return some entries.
+	err := loadSubset(ctx, m.next, reqs, got, missing)
+	for j, i := range missing {
+		if !got[i].IsZero() {
+			m.put(keys[j], &got[i], now)
+		}
+	}
+	return err
 }
 
-// memoryKey returns the key of an entry in Memory. The vertex implies the slot, so the generation takes its place.
+// keyOf returns the key of an entry in Memory. The vertex implies the slot, so the generation takes its place.
 // An entry expires long before the 16 bits of a generation can repeat.
-func memoryKey(k *Key, generation uint32) [3]uint64 {
+func (m *MemoryTier) keyOf(k *Key) [3]uint64 {
 	const slotMask = 1<<16 - 1
+	generation := m.generations[k.Slot].Load()
 	return [3]uint64{k.Vertex.ID, k.selector()&^slotMask | uint64(generation)&slotMask, k.Block}
 }
 
@@ -178,12 +147,12 @@ func decodeMemoryValue(value []byte, now uint32) (data []byte, at graph.Position
 
 // put stores e, unless the memory has an entry that is at least as new. If two calls race, the older entry may remain,
 // which costs only a miss.
-func (m *MemoryTier) put(k *Key, generation uint32, e *Entry, now uint32) {
-	key := memoryKey(k, generation)
-	data, at, found := decodeMemoryValue(m.memory.GetEntry(new([]byte), key), now)
+func (m *MemoryTier) put(key [3]uint64, e *Entry, now uint32) {
+	old, _ := m.memory.GetEntry(nil, key)
+	data, at, found := decodeMemoryValue(old, now)
 	if invariants.Slow && found && at == e.At {
-		if err := e.Verify(&Entry{Data: data, Kind: k.Kind}); err != nil {
-			panic(fmt.Sprintf("bug: two entries for the %v have position %v but differ: %v", *k, at, err))
+		if err := e.Verify(&Entry{Data: data, Kind: e.Kind}); err != nil {
+			panic(fmt.Sprintf("bug: two entries with the key %x have position %v but differ: %v", key, at, err))
 		}
 	}
 	if found && at >= e.At {

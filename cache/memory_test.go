@@ -30,7 +30,7 @@ func TestMemoryTierKeepsNewestEntry(t *testing.T) {
 	for _, step := range steps {
 		e := counts(step.value)
 		e.At = step.at
-		m.put(&key, 0, &e, 0)
+		m.put(m.keyOf(&key), &e, 0)
 		served = append(served, loadOne(t, m, 0))
 	}
 

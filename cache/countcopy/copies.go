@@ -2,7 +2,6 @@ package countcopy
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -66,7 +65,10 @@ type Copies struct {
 	// the observed round, and the token of a read must cover all that it has seen.
 	changed [graph.NumSlots]cache.AtomicPosition
 
-	wanted        wantedCopies
+	// These queues hold what reads have not found in the table. The columns have no IDs.
+	wantedColumns  chan graph.Lookup
+	wantedVertices chan graph.Vertex
+
 	needsFill     chan struct{} // a plan has grown, or copies were lost
 	invalidations atomic.Uint64 // calls of Discard
 	isFull        atomic.Bool   // a copy was refused since the last sweep
@@ -92,11 +94,12 @@ type planSet struct {
 // New returns Copies that observe cfg.Follower. They need Run, and the follower must run too.
 func New(cfg Config) *Copies {
 	c := &Copies{
-		cfg:       cfg,
-		meta:      cfg.Storage.Meta(),
-		reads:     sync.Pool{New: func() any { return new(read) }},
-		wanted:    wantedCopies{added: make(chan struct{}, 1)},
-		needsFill: make(chan struct{}, 1),
+		cfg:            cfg,
+		meta:           cfg.Storage.Meta(),
+		reads:          sync.Pool{New: func() any { return new(read) }},
+		wantedColumns:  make(chan graph.Lookup, maxWantedColumns),
+		wantedVertices: make(chan graph.Vertex, maxWantedVertices),
+		needsFill:      make(chan struct{}, 1),
 	}
 	c.plans.Store(new(planSet))
 	cfg.Follower.SetObserver(c)
@@ -135,7 +138,7 @@ func (c *Copies) extendPlans(added []graph.Lookup) map[graph.VertexType]*store.C
 
 	old := c.plans.Load().byType
 	columns := map[graph.VertexType][]graph.Lookup{}
-	for _, t := range slices.Sorted(maps.Keys(old)) {
+	for t := range old { // any order: the plans are independent
 		columns[t] = slices.Clone(old[t].Columns)
 	}
 	for _, q := range added {

@@ -21,58 +21,43 @@ const (
 
 	// These constants limit what waits for the next batch.
 	maxWantedVertices = 1 << 15
-	maxWantedColumns  = 256
+	maxWantedColumns  = 1 << 10
 )
 
 var errOvertaken = errors.New("a count has changed again while it was being read")
 
-// wantedCopies holds what reads have not found in the table.
-type wantedCopies struct {
-	added chan struct{}
-
-	mu       sync.Mutex
-	columns  []graph.Lookup // without IDs
-	vertices []graph.Vertex
-}
-
-// add queues vertices and their columns. Those that find no room are queued again by their next read.
-func (w *wantedCopies) add(columns []graph.Lookup, vertices []graph.Vertex) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	for _, q := range columns {
-		isQueued := slices.ContainsFunc(w.columns, func(other graph.Lookup) bool { return other.SameColumn(&q) })
-		if !isQueued && len(w.columns) < maxWantedColumns {
-			q.IDs = nil
-			w.columns = append(w.columns, q)
+// offer queues items. Those that find no room are queued again by their next read.
+func offer[T any](queue chan<- T, items []T) {
+	for _, item := range items {
+		select {
+		case queue <- item:
+		default:
+			return
 		}
 	}
-
-	w.vertices = append(w.vertices, vertices[:min(len(vertices), maxWantedVertices-len(w.vertices))]...)
-	wait.Signal(w.added)
 }
 
-func (w *wantedCopies) take() (columns []graph.Lookup, vertices []graph.Vertex) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	columns, vertices = w.columns, w.vertices
-	w.columns, w.vertices = nil, nil
-	return columns, vertices
+// drain appends the queued items. The queue must have no other receiver.
+func drain[T any](items []T, queue <-chan T) []T {
+	for range len(queue) {
+		items = append(items, <-queue)
+	}
+	return items
 }
 
 // loadWanted loads the queued vertices in batches until ctx is done.
 func (c *Copies) loadWanted(ctx context.Context) {
 	for {
+		var vertices []graph.Vertex
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.wanted.added:
+		case v := <-c.wantedVertices:
+			_ = wait.Sleep(ctx, batchDelay)
+			vertices = drain([]graph.Vertex{v}, c.wantedVertices)
 		}
 
-		_ = wait.Sleep(ctx, batchDelay)
-		columns, vertices := c.wanted.take()
-		for _, plan := range c.extendPlans(columns) { // any order: the plans are independent
+		for _, plan := range c.extendPlans(drain(nil, c.wantedColumns)) { // any order: the plans are independent
 			c.loadAbsent(ctx, plan, idsOfType(vertices, vertexType(plan)))
 		}
 	}

@@ -50,8 +50,9 @@ func (c *Copies) Lookup(
 	}
 
 	// The next tier has now validated the columns and the IDs.
-	if len(r.wantedVertices) > 0 && !c.isFull.Load() {
-		c.wanted.add(r.wantedColumns, r.wantedVertices)
+	if !c.isFull.Load() {
+		offer(c.wantedColumns, r.wantedColumns)
+		offer(c.wantedVertices, r.wantedVertices)
 	}
 	return token, nil
 }
@@ -60,7 +61,6 @@ func (c *Copies) release(r *read) {
 	r.Clear()
 	r.session, r.results = nil, nil
 
-	clear(r.wantedColumns)
 	r.wantedColumns, r.wantedVertices = r.wantedColumns[:0], r.wantedVertices[:0]
 	c.reads.Put(r)
 }
@@ -128,7 +128,10 @@ func (c *Copies) finishRows(r *read, columns []graph.Lookup) {
 	}
 
 	if len(r.wantedVertices) > wantedBefore {
-		r.wantedColumns = append(r.wantedColumns, columns...)
+		for _, q := range columns {
+			q.IDs = nil
+			r.wantedColumns = append(r.wantedColumns, q)
+		}
 	}
 	c.stats.Hits.Add(int64(len(r.hits)))
 	if absent+stale > 0 {

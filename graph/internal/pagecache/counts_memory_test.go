@@ -91,16 +91,18 @@ func TestEntriesShareMemoryWithPages(t *testing.T) {
 	c, hot := New(limit), [3]uint64{1 << 40}
 	c.PutEntry(hot, []byte("hot"))
 
-	var buf []byte
+	get := func(key [3]uint64) []byte {
+		value, _ := c.GetEntry(nil, key)
+		return value
+	}
 	for id := range uint64(20_000) {
 		value := bytes.Repeat([]byte{byte(id)}, int(1+id*id%3000))
 		c.PutEntry([3]uint64{id % 15_000, 1, 2}, value)
 
-		buf = buf[:0]
-		if string(c.GetEntry(&buf, hot)) != "hot" {
+		if string(get(hot)) != "hot" {
 			t.Fatalf("the entry in use is gone after %d others", id)
 		}
-		if id%7 == 0 && !bytes.Equal(c.GetEntry(&buf, [3]uint64{id % 15_000, 1, 2}), value) {
+		if id%7 == 0 && !bytes.Equal(get([3]uint64{id % 15_000, 1, 2}), value) {
 			t.Fatalf("entry %d is wrong", id)
 		}
 	}

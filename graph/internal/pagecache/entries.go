@@ -1,5 +1,7 @@
 package pagecache
 
+import "slices"
+
 const (
 	// entryKind marks the key of an entry from Redis. No list, count or row uses this kind.
 	entryKind = 1 << 62
@@ -12,21 +14,20 @@ const (
 
 func entryKey(key [3]uint64) Key { return Key{id: key[0], kind: entryKind | key[1], page: key[2]} }
 
-// GetEntry returns the value that PutEntry has stored, or nil. It may append the value to *buf, so that the small
-// entries of a read share an allocation. The caller must not modify the value.
-func (c *Cache) GetEntry(buf *[]byte, key [3]uint64) []byte {
+// GetEntry returns the value that PutEntry has stored, or nil. It may copy the value into the empty slice buf, so that
+// the small entries of a read share an allocation. rest is what remains of buf. The caller must not modify the value.
+func (c *Cache) GetEntry(buf []byte, key [3]uint64) (value, rest []byte) {
 	k := entryKey(key)
 	p, hash := c.lockPartition(k)
 	defer p.mu.Unlock()
 
 	e, _ := p.get(k, hash, false)
 	if len(e.encoded) == 0 {
-		return e.large
+		return e.large, buf
 	}
 
-	start := len(*buf)
-	*buf = append(*buf, e.encoded...)
-	return (*buf)[start:len(*buf):len(*buf)]
+	value = append(buf, e.encoded...)
+	return slices.Clip(value), value[len(value):]
 }
 
 // PutEntry caches a value that has no version, because its caller decides whether it is current. The second word of the
