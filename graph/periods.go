@@ -18,48 +18,11 @@ const (
 	periodGrace = time.Hour
 )
 
-// A Period identifies a period of a metric by its start, in minutes since 1970. The value 0 stands for the total.
-type Period uint32
-
-// Micros returns the start of p in Unix microseconds.
-func (p Period) Micros() int64 { return int64(p) * time.Minute.Microseconds() }
-
-// String returns the start of p in RFC 3339 format.
-func (p Period) String() string { return time.UnixMicro(p.Micros()).UTC().Format(time.RFC3339) }
-
-// A PeriodRange holds the periods that start at or after Since, and before Until.
-type PeriodRange struct{ Since, Until Period }
-
 // A PeriodValue is the value of a metric in one period, or its total.
 type PeriodValue struct {
 	Period Period
 	Value  int64
 }
-
-// A Calendar divides time into periods. As for a Quota, they are counted from midnight on January 1, 1970 in the time
-// zone of Offset.
-type Calendar struct {
-	Step   time.Duration // a whole number of hours
-	Offset time.Duration // east of UTC, a whole number of minutes
-}
-
-// PeriodOf returns the period that contains t, which is in Unix microseconds. It returns 0 if that period does not
-// start after 1970.
-func (c Calendar) PeriodOf(t int64) Period {
-	t = min(max(t, 0), StartOf10000)
-	step := c.Step.Microseconds()
-	start := t - (t+c.Offset.Microseconds()+step*24)%step
-	return Period(max(start, 0) / time.Minute.Microseconds())
-}
-
-// StartsPeriod reports whether a period starts at t, which is in Unix microseconds.
-func (c Calendar) StartsPeriod(t int64) bool { return t > 0 && c.PeriodOf(t).Micros() == t }
-
-// Next returns the period after p.
-func (c Calendar) Next(p Period) Period { return p + Period(c.Step/time.Minute) }
-
-// Len returns the number of periods in r.
-func (c Calendar) Len(r PeriodRange) int { return int(r.Until-r.Since) / int(c.Step/time.Minute) }
 
 // Periods declares that a metric keeps the sum of its increments in each period.
 //

@@ -1,0 +1,137 @@
+package graph
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+	_ "time/tzdata" // LoadZone must work in a container that has no zone files.
+)
+
+const (
+	// lastZoneYear is the last year for which LoadZone records the changes of a zone.
+	lastZoneYear = 2099
+
+	// shiftLayout shows both when an offset begins and what it is.
+	shiftLayout = "2006-01-02T15:04-07:00"
+)
+
+// A Zone is a named time zone with all of its offsets from UTC. It is immutable.
+//
+// Unlike a time.Location, it can be stored. Replicas that read it from the schema therefore agree on every date, even
+// if the zone databases of their machines differ.
+type Zone struct {
+	Name string
+
+	shifts []shift // in ascending order; the first also holds before its time, and the last holds forever
+}
+
+// A shift is the beginning of an offset. Both fields are whole minutes, in microseconds.
+type shift struct {
+	at     int64 // since 1970
+	offset int64 // east of UTC
+}
+
+// LoadZone reads a zone, such as Europe/Berlin, from the zone database of this process. The state machine must never
+// call it.
+func LoadZone(name string) (*Zone, error) {
+	location, err := time.LoadLocation(name)
+	if err != nil || name == "" || name == "Local" {
+		return nil, fmt.Errorf("unknown time zone %.64q (allowed: an IANA name, such as Europe/Berlin)", name)
+	}
+
+	z := &Zone{Name: name}
+	for t := time.Unix(0, 0).In(location); t.Year() <= lastZoneYear; {
+		_, seconds := t.Zone()
+		offset := (time.Duration(seconds) * time.Second).Truncate(time.Minute)
+		z.add(shift{at: t.Truncate(time.Minute).UnixMicro(), offset: offset.Microseconds()})
+
+		_, end := t.ZoneBounds()
+		if end.IsZero() {
+			break
+		}
+		if !end.After(t) { // On the last day of a leap year, ZoneBounds can return an end that has passed.
+			end = t.Add(day)
+		}
+		t = end
+	}
+	return z, nil
+}
+
+// ParseZone is the inverse of Zone.Offsets.
+func ParseZone(name, offsets string) (*Zone, error) {
+	z := &Zone{Name: name}
+	previous := int64(math.MinInt64)
+	for text := range strings.FieldsSeq(offsets) {
+		t, err := time.Parse(shiftLayout, text)
+		_, seconds := t.Zone()
+		if err != nil || max(seconds, -seconds) > maxUTCOffsetSeconds {
+			return nil, fmt.Errorf("invalid change of the offset %.64q (allowed: the local time at which an offset "+
+				"of up to 18 hours begins, such as 2026-03-29T03:00+02:00)", text)
+		}
+		if t.UnixMicro() <= previous {
+			return nil, fmt.Errorf("%s is not later than the change before it; list them in ascending order", text)
+		}
+
+		previous = t.UnixMicro()
+		z.add(shift{at: t.UnixMicro(), offset: int64(seconds) * time.Second.Microseconds()})
+	}
+
+	if len(z.shifts) == 0 {
+		return nil, fmt.Errorf("time zone %.64q has no offsets; list one, such as 1970-01-01T01:00+01:00", name)
+	}
+	return z, nil
+}
+
+// add appends s to a zone that is being built, unless it keeps the offset.
+func (z *Zone) add(s shift) {
+	if len(z.shifts) == 0 || z.shifts[len(z.shifts)-1].offset != s.offset {
+		z.shifts = append(z.shifts, s)
+	}
+}
+
+// Offsets lists the local times at which the offsets of z begin, separated by spaces.
+func (z *Zone) Offsets() string {
+	texts := make([]string, len(z.shifts))
+	for i, s := range z.shifts {
+		texts[i] = timeAtOffset(s.at, s.offset).Format(shiftLayout)
+	}
+	return strings.Join(texts, " ")
+}
+
+// timeAtOffset returns t in the fixed zone that is offset east of UTC. Both are in microseconds.
+func timeAtOffset(t, offset int64) time.Time {
+	if offset == 0 {
+		return time.UnixMicro(t).UTC()
+	}
+	return time.UnixMicro(t).In(time.FixedZone("", int(offset/time.Second.Microseconds())))
+}
+
+// shiftIndex returns the index of the shift that holds at t.
+func (z *Zone) shiftIndex(t int64) int {
+	return sort.Search(len(z.shifts)-1, func(i int) bool { return z.shifts[i+1].at > t })
+}
+
+// offsetAt returns the offset at t. Both are in microseconds.
+func (z *Zone) offsetAt(t int64) int64 { return z.shifts[z.shiftIndex(t)].offset }
+
+// shiftsIn returns the changes of the offset that happen after since, and not after until.
+func (z *Zone) shiftsIn(since, until int64) []shift {
+	return slices.Clip(z.shifts[z.shiftIndex(since)+1 : z.shiftIndex(max(since, until))+1])
+}
+
+// firstTimeAt returns the first time at which the clocks of z show at least wall, which counts the microseconds since
+// they showed 1970. That is the earlier time if they show it twice, and the end of the gap if they skip it.
+func (z *Zone) firstTimeAt(wall int64) int64 {
+	i := z.shiftIndex(wall - maxUTCOffsetSeconds*time.Second.Microseconds())
+	t := wall - z.shifts[i].offset
+	for _, next := range z.shifts[i+1:] {
+		if t < next.at {
+			break
+		}
+		t = max(wall-next.offset, next.at)
+	}
+	return t
+}
