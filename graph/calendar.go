@@ -1,7 +1,14 @@
 package graph
 
 import (
+	"math"
 	"time"
+)
+
+// These limit the result of Calendar.ZoneCode for a named zone, which is above all offsets in minutes.
+const (
+	firstZoneCode = 1 << 12
+	maxZoneID     = math.MaxInt16 - firstZoneCode
 )
 
 // A Period identifies a period of a calendar by its start, in minutes since 1970. The value 0 stands for the total.
@@ -11,7 +18,7 @@ type Period uint32
 func (p Period) Micros() int64 { return int64(p) * time.Minute.Microseconds() }
 
 // String returns the start of p in RFC 3339 format, in UTC.
-func (p Period) String() string { return time.UnixMicro(p.Micros()).UTC().Format(time.RFC3339) }
+func (p Period) String() string { return formatInUTC(p.Micros()) }
 
 // periodAt returns the period that starts at t, or 0 if t is not after 1970.
 func periodAt(t int64) Period { return Period(max(t, 0) / time.Minute.Microseconds()) }
@@ -33,8 +40,61 @@ type Calendar struct {
 // FollowsZone reports whether the periods begin by the clocks of Zone, and so can differ in length.
 func (c Calendar) FollowsZone() bool { return c.Zone != nil && c.Step%day == 0 }
 
+// HasSamePeriods reports whether c and other divide time in the same way. Two versions of a zone count as the same,
+// because a schema change never alters the past of a zone.
+func (c Calendar) HasSamePeriods(other Calendar) bool {
+	if c.FollowsZone() && other.FollowsZone() {
+		return c.Step == other.Step && c.Zone.Name == other.Zone.Name
+	}
+	return c.Step == other.Step && c.Offset == other.Offset && c.FollowsZone() == other.FollowsZone()
+}
+
+// ZoneCode tells apart the calendars with one step that a cluster has ever had. For a fixed zone, it is the offset in
+// minutes.
+func (c Calendar) ZoneCode() int16 {
+	if c.FollowsZone() {
+		return firstZoneCode + int16(c.Zone.id)
+	}
+	return int16(c.Offset / time.Minute)
+}
+
+// ZoneName returns the name of the time zone, such as Europe/Berlin, UTC+08:00 or UTC.
+func (c Calendar) ZoneName() string {
+	switch {
+	case c.Zone != nil:
+		return c.Zone.Name
+	case c.Offset != 0:
+		return c.Local(0).Format("UTC" + utcOffsetLayout)
+	}
+	return "UTC"
+}
+
+// Days returns the calendar of days that has the time zone of c.
+func (c Calendar) Days() Calendar {
+	if c.Zone != nil {
+		return c.Zone.Calendar(day)
+	}
+	return Calendar{Step: day, Offset: c.Offset}
+}
+
+// Divides reports whether each period of days, a result of Days, consists of whole periods of c.
+func (c Calendar) Divides(days Calendar) bool {
+	switch {
+	case day%c.Step != 0:
+		return false
+	case c.FollowsZone():
+		return c.HasSamePeriods(days)
+	case days.Zone != nil:
+		return days.Zone.isAlignedTo(c)
+	}
+	return (days.Offset-c.Offset)%c.Step == 0
+}
+
 // PeriodOf returns the period that contains t. It returns 0 if that period does not start after 1970.
 func (c Calendar) PeriodOf(t int64) Period { return c.Nth(c.Ordinal(t)) }
+
+// FirstFrom returns the first period that starts at or after t.
+func (c Calendar) FirstFrom(t int64) Period { return c.Next(c.PeriodOf(max(t, 0) - 1)) }
 
 // StartsPeriod reports whether a period starts at t.
 func (c Calendar) StartsPeriod(t int64) bool { return t > 0 && c.PeriodOf(t).Micros() == t }

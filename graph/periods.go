@@ -62,7 +62,12 @@ func (ps *Periods) firstComplete(now int64) Period {
 	if ps.pendingKeep == nil {
 		return ps.Since
 	}
-	return max(ps.Since, ps.PeriodOf(now-ps.pendingKeep.Microseconds()))
+
+	oldest := now - ps.pendingKeep.Microseconds()
+	if *ps.pendingKeep < 0 { // It includes one step, but the current period may be longer or shorter than that.
+		return max(ps.Since, ps.Next(ps.PeriodOf(oldest-ps.Step.Microseconds())))
+	}
+	return max(ps.Since, ps.PeriodOf(oldest))
 }
 
 // Stored returns the periods that a shard maintains at the given time. An edge may be a few minutes in the future, so

@@ -21,11 +21,13 @@ type Schema struct {
 	cluster    string // ID of the cluster, or "" in a schema file
 	namesSince uint64 // version of the last rename, drop or restore, or 0
 	declaredIn uint64 // the first version with the same declarations, or 0 if it is this one
+	lastZoneID uint16 // the highest ID that a time zone has ever had
 
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef
 	derived  []*Derived
 	rankings []*RankingDef
+	zones    zoneSet
 	retired  []retiredName // oldest first
 	dropped  map[typeKey]bool
 	source   schemaDoc // the document as it was written, before IDs were assigned

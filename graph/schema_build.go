@@ -30,6 +30,7 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		namesSince:         doc.NamesSince,
 		declaredIn:         doc.DeclaredIn,
 		cluster:            doc.Cluster,
+		lastZoneID:         doc.LastZoneID,
 		source:             doc,
 		edgeByInverse:      map[string]*EdgeTypeDef{},
 		edgeNameByIdentity: map[uint64]string{},
@@ -39,6 +40,11 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		edgeByID:           map[EdgeType]*EdgeTypeDef{},
 		derivedBySum:       map[EdgeType][]*Derived{},
 		derivedByOver:      map[EdgeType][]*Derived{},
+	}
+
+	var err error
+	if s.zones, err = parseZones(doc.TimeZones); err != nil {
+		return nil, err
 	}
 
 	for _, v := range doc.Vertices {
@@ -90,7 +96,7 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 
 	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, StringIDs: v.IDs == "string"}
 	for _, m := range v.Metrics {
-		md, err := newMetric(path, d, m)
+		md, err := s.newMetric(path, d, m)
 		if err != nil {
 			return err
 		}
@@ -110,7 +116,7 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 	return nil
 }
 
-func newMetric(path string, d *VertexTypeDef, m metricDoc) (_ *MetricDef, err error) {
+func (s *Schema) newMetric(path string, d *VertexTypeDef, m metricDoc) (_ *MetricDef, err error) {
 	path += ".metrics[" + m.Name + "]"
 	if err := validateTypeID(path, m.ID, maxMetrics); err != nil {
 		return nil, err
@@ -131,7 +137,7 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (_ *MetricDef, err er
 		md.Max = *m.Max
 	}
 
-	md.Periods, err = m.Periods.parse(path)
+	md.Periods, err = m.Periods.parse(s.zones, path)
 	return md, err
 }
 

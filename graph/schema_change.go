@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // ErrUnconfirmed means that a schema change would lose data and was not confirmed.
@@ -18,7 +19,12 @@ var ErrUnconfirmed = errors.New("the schema change needs confirmation")
 // result is s if nothing changes, and otherwise has version s.Version+1. A file that names a version
 // can change only that one. All errors wrap ErrSchema.
 func (s *Schema) Successor(file *Schema) (*Schema, error) {
-	next, err := s.resolve(file.source)
+	return s.SuccessorAt(file, time.Now().UnixMicro())
+}
+
+// SuccessorAt is like Successor at the given cluster time, which decides what part of a time zone can still change.
+func (s *Schema) SuccessorAt(file *Schema, now int64) (*Schema, error) {
+	next, err := s.resolve(file.source, now)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +54,7 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	}
 	rankingChanged := func(d *RankingDef) bool { return !next.HasRanking(d) }
 	if next.RenamesOrDrops(s) || slices.ContainsFunc(s.edges, inverseChanged) ||
-		slices.ContainsFunc(s.rankings, rankingChanged) {
+		slices.ContainsFunc(s.rankings, rankingChanged) || next.dropsZones(s) {
 		next.namesSince = next.Version
 	}
 
@@ -105,7 +111,7 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 		}
 	}
 
-	return append(lines, s.diffRankings(old)...)
+	return slices.Concat(lines, s.diffRankings(old), s.diffZones(old))
 }
 
 // Reversals returns the lines of Diff with which an outdated file would take back a later change. They drop something,
@@ -151,7 +157,7 @@ func (s *Schema) DiffByName(old *Schema) (lines []string) {
 			lines = append(lines, "- drop "+name)
 		}
 	}
-	return append(lines, s.diffRankings(old)...)
+	return slices.Concat(lines, s.diffRankings(old), s.diffZones(old))
 }
 
 func (s *Schema) settingsByName() map[string][]setting {

@@ -22,6 +22,8 @@ type schemaDoc struct {
 	RestoredFrom  string        `yaml:"-" json:"restored_from,omitempty"`
 	RestoredAt    int64         `yaml:"-" json:"restored_at,omitempty"`
 	Retired       []retiredName `yaml:"-" json:"retired,omitempty"`
+	LastZoneID    uint16        `yaml:"-" json:"last_zone_id,omitempty" level:"2"`
+	TimeZones     []zoneDoc     `yaml:"time_zones,omitempty" json:"time_zones,omitempty" level:"2"`
 	Vertices      []vertexDoc   `yaml:"vertices" json:"vertices"`
 	Rankings      []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
 	Edges         []edgeDoc     `yaml:"edges" json:"edges"` // last, so that a script can append an edge type
@@ -111,7 +113,7 @@ func ReadSchema(text []byte) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	return new(Schema).resolve(doc)
+	return new(Schema).resolve(doc, 0) // Without a stored zone, the time does not matter.
 }
 
 // YAML returns the schema in the format of ParseSchema. Unlike Encode, it omits the record of
@@ -165,6 +167,8 @@ func (s *Schema) doc() schemaDoc {
 		RestoredFrom:  s.RestoredFrom,
 		RestoredAt:    s.RestoredAt,
 		Retired:       s.retired,
+		LastZoneID:    s.lastZoneID,
+		TimeZones:     s.zoneDocs(),
 	}
 
 	for _, v := range s.vertices {

@@ -125,18 +125,27 @@ func (sp *idSpace) assign(path, name, renamedFrom string, id uint32) (uint32, er
 }
 
 // resolve builds the schema that source describes. Types and metrics that already exist in s keep
-// their IDs.
-func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
+// their IDs. now is in Unix microseconds.
+func (s *Schema) resolve(source schemaDoc, now int64) (*Schema, error) {
 	if err := source.validateSize(); err != nil {
 		return nil, err
 	}
 
 	doc := schemaDoc{
-		Version:  source.Version,
-		Retired:  s.retired,
-		Vertices: slices.Clone(source.Vertices),
-		Edges:    slices.Clone(source.Edges),
-		Rankings: source.Rankings,
+		Version:   source.Version,
+		Retired:   s.retired,
+		Vertices:  slices.Clone(source.Vertices),
+		Edges:     slices.Clone(source.Edges),
+		Rankings:  source.Rankings,
+		TimeZones: source.TimeZones,
+	}
+
+	if err := s.resolveZones(&doc, now); err != nil {
+		return nil, err
+	}
+	zones, err := parseZones(doc.TimeZones)
+	if err != nil {
+		return nil, err
 	}
 
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)
@@ -147,7 +156,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.assignMetricIDs(doc.Vertices, edges); err != nil {
+	if err := s.assignMetricIDs(doc.Vertices, edges, zones); err != nil {
 		return nil, err
 	}
 
@@ -275,7 +284,7 @@ func (s *Schema) checkEdgeChange(old *EdgeTypeDef, e edgeDoc, vertexIDs map[stri
 }
 
 // assignMetricIDs fills in the metric IDs in docs, and carries over what is known about their periods.
-func (s *Schema) assignMetricIDs(docs []vertexDoc, keptEdges map[EdgeType]string) error {
+func (s *Schema) assignMetricIDs(docs []vertexDoc, keptEdges map[EdgeType]string, zones zoneSet) error {
 	spaces := make([]*idSpace, len(docs))
 	kept := keptNames{edges: keptEdges, metrics: map[typeKey]string{}}
 	for i := range docs {
@@ -288,7 +297,7 @@ func (s *Schema) assignMetricIDs(docs []vertexDoc, keptEdges map[EdgeType]string
 	// A derived metric can sum a metric of a later vertex type, so this needs all matches.
 	for i, v := range docs {
 		for j := range v.Metrics {
-			if err := s.continueMetric(&v, &v.Metrics[j], spaces[i], kept); err != nil {
+			if err := s.continueMetric(&v, &v.Metrics[j], spaces[i], kept, zones); err != nil {
 				return err
 			}
 		}
@@ -327,7 +336,7 @@ func (s *Schema) matchMetrics(v *vertexDoc, kept keptNames) (sp *idSpace, err er
 }
 
 // continueMetric checks the change of a metric of v that may already exist.
-func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept keptNames) error {
+func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept keptNames, zones zoneSet) error {
 	t := VertexType(v.ID)
 	old, ok := s.MetricByID(t, Metric(m.ID))
 	if !ok {
@@ -340,7 +349,7 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 			path)
 	}
 
-	periods, err := m.Periods.parse(path)
+	periods, err := m.Periods.parse(zones, path)
 	if err != nil {
 		return err
 	}

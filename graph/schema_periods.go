@@ -6,12 +6,10 @@ import (
 	"time"
 )
 
-// utcOffsetLayout is the format of periodsDoc.UTCOffset.
-const utcOffsetLayout = "-07:00"
-
 type periodsDoc struct {
 	Step      string `yaml:"step" json:"step"`
 	Keep      string `yaml:"keep" json:"keep"`
+	TimeZone  string `yaml:"time_zone,omitempty" json:"time_zone,omitempty" level:"2"`
 	UTCOffset string `yaml:"utc_offset,omitempty" json:"utc_offset,omitempty"`
 	// Since is part of a schema file, so that a cluster that imports an export refuses the same windows. An operator
 	// who imports the earlier periods can also lower it.
@@ -20,7 +18,7 @@ type periodsDoc struct {
 }
 
 // parse returns nil if doc is nil. path is that of the metric.
-func (doc *periodsDoc) parse(path string) (_ *Periods, err error) {
+func (doc *periodsDoc) parse(zones zoneSet, path string) (_ *Periods, err error) {
 	if doc == nil {
 		return nil, nil
 	}
@@ -34,24 +32,21 @@ func (doc *periodsDoc) parse(path string) (_ *Periods, err error) {
 		return nil, err
 	}
 
-	zoned, err := time.Parse(utcOffsetLayout, cmp.Or(doc.UTCOffset, "+00:00"))
-	_, seconds := zoned.Zone()
-	if err != nil || max(seconds, -seconds) > maxUTCOffsetSeconds {
-		return nil, schemaErrorf(`%s.utc_offset: invalid offset %.64q (allowed: "-18:00" to "+18:00")`,
-			path, doc.UTCOffset)
+	if ps.Calendar, err = zones.calendar(path, ps.Step, doc.TimeZone, doc.UTCOffset); err != nil {
+		return nil, err
 	}
-	ps.Offset = time.Duration(seconds) * time.Second
 
 	if doc.Since != "" {
 		since, err := time.Parse(time.RFC3339, doc.Since)
 		if err != nil {
-			since, err = time.ParseInLocation(time.DateOnly, doc.Since, time.FixedZone("", seconds))
+			since, err = time.Parse(time.DateOnly, doc.Since)
+			since = time.UnixMicro(ps.TimeOf(since))
 		}
 		if err != nil {
 			return nil, schemaErrorf("%s.since: invalid time %.64q (allowed: 2026-01-31 or 2026-01-31T00:00:00Z)",
 				path, doc.Since)
 		}
-		ps.Since = ps.Next(ps.PeriodOf(since.UnixMicro() - 1))
+		ps.Since = ps.FirstFrom(since.UnixMicro())
 	}
 	return ps, nil
 }
@@ -63,10 +58,17 @@ func (ps *Periods) doc() *periodsDoc {
 	}
 
 	doc := &periodsDoc{Step: formatDuration(ps.Step), Keep: formatDuration(ps.Keep), PendingKeep: ps.pendingKeep}
-	if ps.Offset != 0 {
-		doc.UTCOffset = time.Time{}.In(time.FixedZone("", int(ps.Offset/time.Second))).Format(utcOffsetLayout)
+	if ps.Zone != nil {
+		doc.TimeZone = ps.Zone.Name
+	} else if ps.Offset != 0 {
+		doc.UTCOffset = ps.Local(0).Format(utcOffsetLayout)
 	}
-	if ps.Since > ps.inheritedSince {
+
+	switch {
+	case ps.Since <= ps.inheritedSince:
+	case ps.Zone != nil:
+		doc.Since = ps.Format(ps.Since)
+	default: // The stored form of the first feature level has this time in UTC.
 		doc.Since = ps.Since.String()
 	}
 	return doc
@@ -77,13 +79,13 @@ func (ps *Periods) settings() []setting {
 	doc := cmp.Or(ps.doc(), new(periodsDoc))
 	return []setting{
 		{"periods.step", doc.Step}, {"periods.keep", doc.Keep}, {"periods.utc_offset", doc.UTCOffset},
-		{"periods.since", doc.Since},
+		{"periods.time_zone", doc.TimeZone}, {"periods.since", doc.Since},
 	}
 }
 
 // Continues reports whether ps can use the values that were stored for old. Either may be nil.
 func (ps *Periods) Continues(old *Periods) bool {
-	return ps != nil && old != nil && ps.Calendar == old.Calendar
+	return ps != nil && old != nil && ps.HasSamePeriods(old.Calendar)
 }
 
 // needsRecompute reports whether a derived metric with the periods old lacks some of ps. Either may be nil.
@@ -104,7 +106,7 @@ func (m *metricDoc) continuePeriods(path string, ps, old *Periods) error {
 		m.Periods = ps.doc()
 	case old == nil, ps.Continues(old) && ps.Since != old.Since: // The operator vouches for the periods.
 	default:
-		return schemaErrorf("%s.periods.since: it does not hold for another step or utc_offset, or for a longer keep; "+
+		return schemaErrorf("%s.periods.since: it does not hold for another step or time zone, or for a longer keep; "+
 			"remove it, and Liana sets a new one", path)
 	}
 	return nil
@@ -222,7 +224,7 @@ func (s *Schema) RisksToPeriods(old *Schema) (risks []string) {
 		// The periods before Since remain stored, but cannot be read.
 		if ps.Continues(before) && ps.Since > before.Since {
 			risks = append(risks,
-				"it refuses the windows of "+s.describe(d)+" that start before "+ps.Since.String())
+				"it refuses the windows of "+s.describe(d)+" that start before "+ps.Format(ps.Since))
 		}
 
 		addsNone := ps.Continues(before) && ps.Keep <= before.Keep && ps.Since >= before.Since
@@ -249,7 +251,7 @@ func inheritPeriods(path string, sum, summed *MetricDef) error {
 	}
 	if !ps.Continues(summed.Periods) || ps.Keep > summed.Periods.Keep {
 		return schemaErrorf("%s: a sum with periods needs them in metric %q too, "+
-			"with the same step and utc_offset, and at least the same keep", path, summed.Name)
+			"with the same step and time zone, and at least the same keep", path, summed.Name)
 	}
 
 	ps.inheritedSince = max(ps.inheritedSince, summed.Periods.Since)

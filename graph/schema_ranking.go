@@ -31,6 +31,12 @@ type rankingDoc struct {
 	Vertex  string  `yaml:"vertex,omitempty" json:"vertex,omitempty"`
 	Window  string  `yaml:"window,omitempty" json:"window,omitempty"`
 	Weights Weights `yaml:"weights,omitempty,flow" json:"weights,omitempty"`
+
+	TimeZone  string `yaml:"time_zone,omitempty" json:"time_zone,omitempty" level:"2"`
+	UTCOffset string `yaml:"utc_offset,omitempty" json:"utc_offset,omitempty" level:"2"`
+	WeekStart string `yaml:"week_start,omitempty" json:"week_start,omitempty" level:"2"`
+	// HasNamedWindow gives a schema the level that a Window such as today needs.
+	HasNamedWindow bool `yaml:"-" json:"has_named_window,omitempty" level:"2"`
 }
 
 func (s *Schema) addRanking(doc rankingDoc) (err error) {
@@ -57,9 +63,15 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := d.resolveWindow(s, path, doc); err != nil {
+		return err
+	}
 
 	d.doc = doc
-	d.doc.Vertex, d.doc.Window = s.VertexTypeName(d.Vertex), formatDuration(d.Window)
+	d.doc.Vertex = s.VertexTypeName(d.Vertex)
+	d.doc.Window = cmp.Or(formatDuration(d.Window), doc.Window)
+	d.doc.HasNamedWindow = d.named != nil
+
 	d.Key = fmt.Sprint(d.Vertex, d.Metric, uint8(d.Dir), int64(d.Window))
 	for _, e := range d.Edges {
 		d.Key += fmt.Sprint(" ", e.ID)
@@ -68,12 +80,21 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	if d.Periods != nil {
 		d.Key += fmt.Sprint(" ", d.Periods.Step, " ", d.Periods.Offset)
 	}
+	if d.Periods != nil && d.Periods.FollowsZone() {
+		d.Key += fmt.Sprint(" ", d.Periods.ZoneCode())
+	}
+	if d.days != nil {
+		d.Key += fmt.Sprint(" days ", d.days.ZoneCode())
+	}
+	if d.named != nil {
+		d.Key += fmt.Sprint(" ", d.named.name, " ", int(d.named.weekStart))
+	}
 
 	s.rankings = append(s.rankings, d)
 	return nil
 }
 
-func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err error) {
+func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) error {
 	def := cmp.Or(s.edgeByName[doc.Count], s.edgeByInverse[doc.Count])
 	if def == nil {
 		return schemaErrorf("%s.count: %.64q is not an edge type or an inverse name; to rank the destinations of an "+
@@ -98,17 +119,11 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 			"sources, and its inverse name ranks its destinations", path, doc.Vertex, doc.Count)
 	}
 
-	if doc.Window != "" {
-		if d.Window, err = parseDuration(path+".window", doc.Window); err != nil {
-			return err
-		}
-	}
-
 	d.Weights = doc.Weights
 	return nil
 }
 
-func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) (err error) {
+func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error {
 	var owners []VertexType
 	for _, v := range s.vertices {
 		if doc.Vertex != "" && doc.Vertex != v.Name {
@@ -139,7 +154,39 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) (err 
 		return schemaErrorf("%s.window: metric %q keeps no periods; add `periods: {step: 1d, keep: 90d}` to it",
 			path, doc.Metric)
 	}
-	d.Window, err = parseDuration(path+".window", doc.Window)
+	return nil
+}
+
+// resolveWindow sets the window of a ranking that already has its periods.
+func (d *RankingDef) resolveWindow(s *Schema, path string, doc rankingDoc) (err error) {
+	if d.named = findNamedWindow(doc.Window); d.named == nil && doc.Window != "" {
+		if d.Window, err = parseDuration(path+".window", doc.Window); err != nil {
+			return fmt.Errorf("%w; the windows with a name are %s", err, namesOfWindows())
+		}
+	}
+
+	if doc.WeekStart != "" {
+		weekday, ok := parseWeekday(doc.WeekStart)
+		switch {
+		case d.named == nil || d.named.unit != calendarWeek:
+			return schemaErrorf("%s.week_start: requires the window this_week or last_week; remove it", path)
+		case !ok:
+			return schemaErrorf("%s.week_start: unknown day %.64q (allowed: monday to sunday)", path, doc.WeekStart)
+		}
+		d.named.weekStart = weekday
+	}
+
+	switch hasZone := doc.TimeZone != "" || doc.UTCOffset != ""; {
+	case !hasZone && d.named != nil:
+		d.days = new(d.Calendar().Days())
+	case !hasZone:
+	case !d.HasWindow() || d.Window%day != 0:
+		return schemaErrorf("%s: a time zone requires a window of whole days, such as 7d, or one of %s",
+			path, namesOfWindows())
+	default:
+		d.days = new(Calendar)
+		*d.days, err = s.zones.calendar(path, day, doc.TimeZone, doc.UTCOffset)
+	}
 	return err
 }
 
@@ -149,16 +196,21 @@ func (d *RankingDef) CheckReadable(now int64) error {
 	case d.weighsSharedTimes(): // Only a stored schema can have such a ranking.
 		return Invalidf("name", "a ranking with a window or with weights, but not both",
 			"change ranking %s in the schema: %s", d.Name, d.Edges[0].SharedTimeMessage())
-	case d.Periods != nil && d.Since(now) > now:
-		return fmt.Errorf("metric %s has no complete period before %v: %w",
-			d.doc.Metric, d.Periods.First(now), ErrRankingNotReady)
+	case d.Periods == nil:
+		return nil
+	}
+
+	first := d.Periods.First(now)
+	if first.Micros() > now || d.named != nil && first.Micros() >= d.named.at(*d.days, now).Until {
+		return fmt.Errorf("metric %s has no complete period before %s: %w",
+			d.doc.Metric, d.Periods.Format(first), ErrRankingNotReady)
 	}
 	return nil
 }
 
 // weighsSharedTimes reports whether the ranking selects labels by a time that they share.
 func (d *RankingDef) weighsSharedTimes() bool {
-	return d.Window != 0 && d.Weights != nil && d.Edges[0].Labels == ManyLabels
+	return d.HasWindow() && d.Weights != nil && d.Edges[0].Labels == ManyLabels
 }
 
 // diffRankings is the part of Diff and DiffByName that describes rankings.
@@ -166,7 +218,8 @@ func (s *Schema) diffRankings(old *Schema) (lines []string) {
 	settings := func(d rankingDoc) []setting {
 		return []setting{
 			{"count", d.Count}, {"metric", d.Metric}, {"vertex", d.Vertex}, {"window", d.Window},
-			{"weights", d.Weights.String()},
+			{"weights", d.Weights.String()}, {"time_zone", d.TimeZone}, {"utc_offset", d.UTCOffset},
+			{"week_start", d.WeekStart},
 		}
 	}
 	for _, d := range s.rankings {

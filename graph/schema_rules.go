@@ -161,6 +161,16 @@ func checkPeriods(path string, ps *Periods) error {
 		return schemaErrorf("%s.keep: %s has %d periods (allowed: at most %d); shorten keep or lengthen step",
 			path, formatDuration(ps.Keep), n, MaxPeriods)
 	}
+
+	switch {
+	case ps.Zone == nil || ps.FollowsZone():
+	case ps.Step != time.Hour:
+		return schemaErrorf("%s.step: %s does not fit days of 23 or 25 hours (allowed with time_zone: 1h or whole "+
+			"days); change the step, or use utc_offset", path, formatDuration(ps.Step))
+	case !ps.Divides(ps.Days()):
+		return schemaErrorf("%s.step: the clocks of %s change by a part of an hour; use whole days, or use utc_offset",
+			path, ps.Zone.Name)
+	}
 	return nil
 }
 
@@ -197,7 +207,7 @@ func checkRanking(d *RankingDef) error {
 			path, d.doc.Window, d.doc.Metric, formatDuration(ps.Step), formatDuration(ps.Keep))
 	}
 	if d.Metric != 0 {
-		return nil
+		return checkRankedDays(path, d)
 	}
 
 	if err := checkDuration(path+".window", d.Window, time.Minute); err != nil {
@@ -208,6 +218,32 @@ func checkRanking(d *RankingDef) error {
 	}
 	if d.weighsSharedTimes() {
 		return schemaErrorf("%s.window: cannot be combined with weights: %s", path, d.Edges[0].SharedTimeMessage())
+	}
+	return nil
+}
+
+// checkRankedDays checks that the metric of a ranking has the days of its window, if that consists of days.
+func checkRankedDays(path string, d *RankingDef) error {
+	if d.days == nil {
+		return nil
+	}
+
+	ps := d.Periods
+	if !ps.Divides(*d.days) {
+		return schemaErrorf("%s.window: the days of %s do not consist of whole periods of %q; give the metric a "+
+			"step of 1d and that time zone", path, d.days.ZoneName(), d.doc.Metric)
+	}
+
+	reach := d.Window
+	if d.named != nil {
+		reach = d.named.reach
+	}
+	if d.days.FollowsZone() && !ps.FollowsZone() { // The days may be longer than 24 hours.
+		reach += day
+	}
+	if ps.Keep < reach {
+		return schemaErrorf("%s.window: %s needs periods that %q does not keep; raise its periods.keep to %s",
+			path, d.doc.Window, d.doc.Metric, formatDuration(reach))
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package graph
 import (
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"sort"
 	"strings"
@@ -16,7 +17,14 @@ const (
 
 	// shiftLayout shows both when an offset begins and what it is.
 	shiftLayout = "2006-01-02T15:04-07:00"
+
+	// startOf2020 limits the history of a zone that matters for periods of hours, which are kept for only months.
+	startOf2020 = 1_577_836_800e6
+
+	maxZoneName = 64 // bytes
 )
+
+var validZoneName = regexp.MustCompile(fmt.Sprintf(`^[A-Za-z][\w/+-]{0,%d}$`, maxZoneName-1))
 
 // A Zone is a named time zone with all of its offsets from UTC. It is immutable.
 //
@@ -25,7 +33,8 @@ const (
 type Zone struct {
 	Name string
 
-	shifts []shift // in ascending order; the first also holds before its time, and the last holds forever
+	id     uint16  // unique in the history of a cluster's schema, or 0 outside of a schema
+	shifts []shift // in ascending order; the first is at 0 and also holds before, and the last holds forever
 }
 
 // A shift is the beginning of an offset. Both fields are whole minutes, in microseconds.
@@ -39,7 +48,7 @@ type shift struct {
 func LoadZone(name string) (*Zone, error) {
 	location, err := time.LoadLocation(name)
 	if err != nil || name == "" || name == "Local" {
-		return nil, fmt.Errorf("unknown time zone %.64q (allowed: an IANA name, such as Europe/Berlin)", name)
+		return nil, unknownZoneError(name)
 	}
 
 	z := &Zone{Name: name}
@@ -60,6 +69,10 @@ func LoadZone(name string) (*Zone, error) {
 	return z, nil
 }
 
+func unknownZoneError(name string) error {
+	return fmt.Errorf("unknown time zone %.64q (allowed: an IANA name, such as Europe/Berlin)", name)
+}
+
 // ParseZone is the inverse of Zone.Offsets.
 func ParseZone(name, offsets string) (*Zone, error) {
 	z := &Zone{Name: name}
@@ -75,7 +88,7 @@ func ParseZone(name, offsets string) (*Zone, error) {
 			return nil, fmt.Errorf("%s is not later than the change before it; list them in ascending order", text)
 		}
 
-		previous = t.UnixMicro()
+		previous = max(t.UnixMicro(), 0)
 		z.add(shift{at: t.UnixMicro(), offset: int64(seconds) * time.Second.Microseconds()})
 	}
 
@@ -87,9 +100,22 @@ func ParseZone(name, offsets string) (*Zone, error) {
 
 // add appends s to a zone that is being built, unless it keeps the offset.
 func (z *Zone) add(s shift) {
-	if len(z.shifts) == 0 || z.shifts[len(z.shifts)-1].offset != s.offset {
+	if len(z.shifts) == 0 {
+		z.shifts = []shift{{offset: s.offset}}
+	} else if z.lastOffset() != s.offset {
 		z.shifts = append(z.shifts, s)
 	}
+}
+
+func (z *Zone) lastOffset() int64 { return z.shifts[len(z.shifts)-1].offset }
+
+// Calendar returns the periods of z that have the given length.
+func (z *Zone) Calendar(step time.Duration) Calendar {
+	c := Calendar{Step: step, Zone: z}
+	if !c.FollowsZone() {
+		c.Offset = (time.Duration(z.lastOffset())*time.Microsecond%step + step) % step
+	}
+	return c
 }
 
 // Offsets lists the local times at which the offsets of z begin, separated by spaces.
@@ -134,4 +160,33 @@ func (z *Zone) firstTimeAt(wall int64) int64 {
 		t = max(wall-next.offset, next.at)
 	}
 	return t
+}
+
+// isAlignedTo reports whether all recent and future days of z begin together with a period of c, which must have
+// periods of a constant length that divides a day.
+func (z *Zone) isAlignedTo(c Calendar) bool {
+	return !slices.ContainsFunc(z.shifts[z.shiftIndex(startOf2020):], func(s shift) bool {
+		return (s.offset-c.Offset.Microseconds())%c.Step.Microseconds() != 0
+	})
+}
+
+// firstDifference returns the first time at which z and other have different offsets, if there is one.
+func (z *Zone) firstDifference(other *Zone) (at int64, differs bool) {
+	at = math.MaxInt64
+	for _, s := range slices.Concat(z.shifts, other.shifts) {
+		if z.offsetAt(s.at) != other.offsetAt(s.at) {
+			at = min(at, s.at)
+		}
+	}
+	return at, at != math.MaxInt64
+}
+
+// withOffsetsFrom returns a copy of z that has the offsets of newer from the time t on.
+func (z *Zone) withOffsetsFrom(t int64, newer *Zone) *Zone {
+	joined := &Zone{Name: z.Name, id: z.id, shifts: slices.Clone(z.shifts[:z.shiftIndex(t-1)+1])}
+	joined.add(shift{at: t, offset: newer.offsetAt(t)})
+	for _, s := range newer.shiftsIn(t, math.MaxInt64) {
+		joined.add(s)
+	}
+	return joined
 }

@@ -46,7 +46,7 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 		return graph.Ranking{}, err
 	}
 
-	since := def.Since(r.meta.NowMicros())
+	since := def.Since(r.meta.NowMicros(), r.meta.FeatureLevel())
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		parts, err := readShards(ctx, r,
 			func(ctx context.Context, s Service, shard graph.ShardDescriptor) (graph.Ranking, error) {

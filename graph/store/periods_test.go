@@ -46,6 +46,19 @@ rankings:
   - {name: likes_received, metric: likes_received, window: 7d}
   - {name: views_received, metric: views_received, window: 1d}
 `
+	// calendarRankings continues the rankings of periodSums.
+	calendarRankings = `
+  - {name: views_of_today, metric: views, window: today}
+  - {name: views_of_this_week, metric: views, window: this_week}
+  - {name: views_received_of_yesterday, metric: views_received, window: yesterday}
+  - {name: likes_of_3_days, count: liked_by, window: 3d, utc_offset: "-05:30"}
+  - {name: likes_of_today, count: liked_by, window: today, utc_offset: "-05:30"}
+  - {name: likes_of_yesterday, count: liked_by, window: yesterday, utc_offset: "-05:30"}
+  - {name: likes_of_from_sunday, count: liked_by, window: this_week, week_start: sunday, utc_offset: "-05:30"}
+  - {name: likes_of_last_week, count: liked_by, window: last_week, utc_offset: "-05:30"}
+  - {name: likes_of_this_month, count: liked_by, window: this_month, utc_offset: "-05:30"}
+  - {name: likes_of_last_month, count: liked_by, window: last_month, utc_offset: "-05:30"}
+`
 	periodNotes, periodUsers = 60, 12
 )
 
@@ -59,33 +72,49 @@ type periodModel struct {
 	node   *storetest.Node
 	rng    *rand.Rand
 	offset atomic.Int64
+	zone   *time.Location
+	option string // that selects the zone in a schema
 
 	likes      map[userAndNote]int64 // the time of each
 	published  map[userAndNote]bool
 	views      map[uint64][]timedAmount
 	viewTotals map[uint64]int64
 	hidden     map[graph.Vertex]bool
+	// deleted has the times between which each note was deleted, at a level that remembers it.
+	deleted map[uint64]graph.Window
 }
 
 func periodNote(id uint64) graph.Vertex { return graph.Vertex{Type: 1, ID: id} }
 
 func periodUser(id uint64) graph.Vertex { return graph.Vertex{Type: 2, ID: id} }
 
+// fixedZoneOption is the time zone of periodTypes and periodSums.
+const fixedZoneOption = `utc_offset: "-05:30"`
+
 func newPeriodModel(t *testing.T, schema string) *periodModel {
+	tomorrow := time.Now().Add(oneDay).In(time.FixedZone("", -(5*60+30)*60))
+	return newZonedPeriodModel(t, schema, fixedZoneOption, tomorrow)
+}
+
+// newZonedPeriodModel returns a model that starts on the date and has the zone of start. option names that zone.
+func newZonedPeriodModel(t *testing.T, schema, option string, start time.Time) *periodModel {
 	seed := time.Now().UnixNano()
 	t.Log("seed", seed)
 	m := &periodModel{
 		t:          t,
+		zone:       start.Location(),
+		option:     option,
 		rng:        rand.New(rand.NewSource(seed)),
 		likes:      map[userAndNote]int64{},
 		published:  map[userAndNote]bool{},
 		views:      map[uint64][]timedAmount{},
 		viewTotals: map[uint64]int64{},
 		hidden:     map[graph.Vertex]bool{},
+		deleted:    map[uint64]graph.Window{},
 	}
 
 	// The test starts at noon, so that no period ends unless the test moves the clock.
-	noon := time.Now().Truncate(oneDay).Add(oneDay + 17*time.Hour + 30*time.Minute)
+	noon := time.Date(start.Year(), start.Month(), start.Day(), 12, 0, 0, 0, m.zone)
 	m.offset.Store(int64(time.Until(noon)))
 	m.node = storetest.NewNode(t, true, func(c *store.Config) {
 		c.Schema, c.Shards, c.Now = m.parse(schema), 3, m.now
@@ -95,8 +124,45 @@ func newPeriodModel(t *testing.T, schema string) *periodModel {
 
 func (m *periodModel) now() time.Time { return time.Now().Add(time.Duration(m.offset.Load())) }
 
+// startOfDay returns when the date begins that is some days after today. It searches for the change of the date,
+// because package time does not define what a skipped midnight stands for.
+func (m *periodModel) startOfDay(days int) int64 {
+	year, month, day := m.now().In(m.zone).Date()
+	at := time.Date(year, month, day+days, 12, 0, 0, 0, m.zone)
+	for at.Add(-15*time.Minute).Day() == at.Day() {
+		at = at.Add(-15 * time.Minute)
+	}
+	return at.UnixMicro()
+}
+
+// rankedWindow returns the window that a ranking must have now. One without a length has its window in its name.
+func (m *periodModel) rankedWindow(def *graph.RankingDef) graph.Window {
+	if days := int(def.Window / oneDay); days > 0 {
+		if m.node.Store.Meta().FeatureLevel() == graph.FirstFeatureLevel {
+			days++
+		}
+		return graph.Window{Since: m.startOfDay(1 - days), Until: math.MaxInt64}
+	}
+
+	today := m.now().In(m.zone)
+	monday, first := -(int(today.Weekday())+6)%7, 1-today.Day()
+	daysIn := func(month time.Month) int { return time.Date(today.Year(), month+1, 0, 0, 0, 0, 0, time.UTC).Day() }
+
+	_, window, _ := strings.Cut(def.Name, "_of_")
+	days := map[string][2]int{
+		"today":       {0, 1},
+		"yesterday":   {-1, 0},
+		"this_week":   {monday, monday + 7},
+		"last_week":   {monday - 7, monday},
+		"from_sunday": {-int(today.Weekday()), 7 - int(today.Weekday())},
+		"this_month":  {first, first + daysIn(today.Month())},
+		"last_month":  {first - daysIn(today.Month()-1), first},
+	}[window]
+	return graph.Window{Since: m.startOfDay(days[0]), Until: m.startOfDay(days[1])}
+}
+
 func (m *periodModel) parse(text string) *graph.Schema {
-	s, err := graph.ParseSchema([]byte(text))
+	s, err := graph.ParseSchema([]byte(strings.ReplaceAll(text, fixedZoneOption, m.option)))
 	graphtest.Must(m.t, err)
 	return s
 }
@@ -116,6 +182,10 @@ func (m *periodModel) events(metric string, id uint64) (events []timedAmount, to
 	if metric == "views" {
 		return m.views[id], m.viewTotals[id]
 	}
+	if metric == "likes" {
+		events = m.likesOf(id)
+		return events, int64(len(events))
+	}
 
 	for own := range m.published {
 		if own.user != id || !m.isVisible(own) {
@@ -127,14 +197,20 @@ func (m *periodModel) events(metric string, id uint64) (events []timedAmount, to
 			continue
 		}
 
-		for like, at := range m.likes {
-			if like.note == own.note && m.isVisible(like) {
-				events = append(events, timedAmount{at, 1})
-				total++
-			}
-		}
+		likes := m.likesOf(own.note)
+		events = append(events, likes...)
+		total += int64(len(likes))
 	}
 	return events, total
+}
+
+func (m *periodModel) likesOf(note uint64) (events []timedAmount) {
+	for like, at := range m.likes {
+		if like.note == note && m.isVisible(like) {
+			events = append(events, timedAmount{at, 1})
+		}
+	}
+	return events
 }
 
 func sumBetween(events []timedAmount, since, until int64) (sum int64) {
@@ -184,10 +260,15 @@ func (m *periodModel) editViews(note uint64, at int64) graph.CounterEdit {
 		e.Bounds = counter.Bounds{Max: 100_000, HasMax: true}
 	default:
 		e.Time = at
-		if n%2 == 0 {
+		deletion := m.deleted[note]
+		if n%2 == 0 || deletion.Since <= at && at <= deletion.Until {
 			e.Time, at = 0, m.now().UnixMicro()
 		}
 		e.Kind = counter.Add
+		if at < deletion.Since {
+			break
+		}
+
 		m.views[note] = append(m.views[note], timedAmount{at, e.Value})
 		m.viewTotals[note] += e.Value
 	}
@@ -213,6 +294,7 @@ func (m *periodModel) mutate(e userAndNote, at int64) graph.Mutation {
 }
 
 func (m *periodModel) runJob(op graph.VertexOp, v graph.Vertex) {
+	start := m.now().UnixMicro()
 	startJob(m.node, op, v)
 	waitForJobs(m.node)
 	m.hidden[v] = op == graph.VertexHide
@@ -226,6 +308,9 @@ func (m *periodModel) runJob(op graph.VertexOp, v graph.Vertex) {
 	if v == periodNote(v.ID) {
 		delete(m.views, v.ID)
 		delete(m.viewTotals, v.ID)
+	}
+	if v == periodNote(v.ID) && m.node.Store.Meta().FeatureLevel() > graph.FirstFeatureLevel {
+		m.deleted[v.ID] = graph.Window{Since: start, Until: m.now().UnixMicro()}
 	}
 }
 
@@ -253,6 +338,12 @@ func (m *periodModel) compareMetric(t graph.VertexType, def *graph.MetricDef) er
 	r, err := def.ResolveWindow(graph.AllTime(), m.now().UnixMicro())
 	graphtest.Must(m.t, err)
 
+	// Ten days of keep reach into the eleventh, or the twelfth if a day was short.
+	starts := []int64{m.startOfDay(1)}
+	for days := 0; starts[0] > m.now().Add(-10*oneDay-5*time.Minute).UnixMicro(); days-- {
+		starts = slices.Insert(starts, 0, m.startOfDay(days))
+	}
+
 	for id := uint64(1); id <= periodNotes; id++ {
 		total := graph.CounterLookup(graph.CounterRef{Vertex: graph.Vertex{Type: t, ID: id}, Metric: def.ID})
 		series := total
@@ -263,14 +354,14 @@ func (m *periodModel) compareMetric(t graph.VertexType, def *graph.MetricDef) er
 		if _, err := m.node.Store.Lookup(m.t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results); err != nil {
 			return err
 		}
-		got, err := results[1].Series(11)
+		got, err := results[1].Series(len(starts) - 1)
 		graphtest.Must(m.t, err)
 		got = append(got, results[1].Value, results[0].Value)
 
 		events, wantTotal := m.events(def.Name, id)
 		var want []int64
-		for day := r.Since.Micros(); day < r.Until.Micros(); day += oneDay.Microseconds() {
-			want = append(want, sumBetween(events, day, day+oneDay.Microseconds()))
+		for i, end := range starts[1:] {
+			want = append(want, sumBetween(events, starts[i], end))
 		}
 		want = append(want, sumBetween(events, r.Since.Micros(), math.MaxInt64), wantTotal)
 
@@ -285,15 +376,16 @@ func (m *periodModel) compareRanking(def *graph.RankingDef) error {
 	got, err := m.node.Router().Ranking(m.t.Context(), def, graph.MaxRankingSize)
 	graphtest.Must(m.t, err)
 
-	const zone = 5*time.Hour + 30*time.Minute
-	if since := m.now().Add(-def.Window - zone).Truncate(oneDay).Add(zone); got.Since != since.UnixMicro() {
-		m.t.Fatalf("the window starts at %v, want %v", time.UnixMicro(got.Since), since)
+	window := m.rankedWindow(def)
+	if got.Since != window.Since {
+		return fmt.Errorf("the window starts at %v, want %v", time.UnixMicro(got.Since), time.UnixMicro(window.Since))
 	}
+	counted, _, _ := strings.Cut(def.Name, "_of_")
 
 	var want []graph.RankedVertex
 	for id := uint64(1); id <= periodNotes; id++ {
-		events, _ := m.events(def.Name, id)
-		sum := sumBetween(events, got.Since, math.MaxInt64)
+		events, _ := m.events(counted, id)
+		sum := sumBetween(events, window.Since, window.Until)
 		if sum > 0 && !m.hidden[graph.Vertex{Type: def.Vertex, ID: id}] {
 			want = append(want, graph.RankedVertex{ID: id, Count: sum})
 		}
@@ -323,11 +415,32 @@ func (m *periodModel) periodRows() (rows []codec.PeriodRow) {
 
 func TestPeriodsMatchModel(t *testing.T) {
 	t.Parallel()
-	m := newPeriodModel(t, periodTypes)
+	t.Run("fixed zone", func(t *testing.T) { checkPeriods(newPeriodModel(t, periodTypes)) })
 
+	// Each run passes a change of the clocks, and its last midnight is the fourth after its start.
+	for _, test := range []struct{ name, zone, start string }{
+		{"short day and new month", "Europe/Berlin", "2026-03-28"},
+		{"long day and new week", "Europe/Berlin", "2026-10-22"},
+		{"half an hour", "Australia/Lord_Howe", "2026-04-02"},
+		{"skipped midnight", "America/Santiago", "2026-09-02"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			zone, err := time.LoadLocation(test.zone)
+			graphtest.Must(t, err)
+			start, err := time.ParseInLocation(time.DateOnly, test.start, zone)
+			graphtest.Must(t, err)
+
+			checkPeriods(newZonedPeriodModel(t, periodTypes, "time_zone: "+test.zone, start))
+		})
+	}
+}
+
+// checkPeriods takes a model of periodTypes through four days.
+func checkPeriods(m *periodModel) {
 	m.write(1500)
 	m.node.RaiseLevel(graph.CurrentFeatureLevel) // The notes that have views so far have no index of their periods.
-	m.changeSchema(periodTypes + periodSums)
+	m.changeSchema(periodTypes + periodSums + calendarRankings)
 	m.write(500)
 	m.verify("adding the sums")
 
@@ -350,7 +463,7 @@ func TestPeriodsMatchModel(t *testing.T) {
 	m.verify("a restart and deletions")
 
 	// Shortly before midnight, the shards rank the next windows too.
-	m.offset.Add(int64(11*time.Hour + 50*time.Minute))
+	m.offset.Add(int64(time.UnixMicro(m.startOfDay(1)).Sub(m.now()) - 10*time.Minute))
 	m.write(200)
 	m.verify("the evening")
 	m.node.SplitRandomShard(m.rng, 4)
@@ -361,9 +474,10 @@ func TestPeriodsMatchModel(t *testing.T) {
 	m.verify("midnight")
 
 	m.write(200)
-	restored := verifiedArchive(t, takeBackup(m.node, 1))
+	restored := verifiedArchive(m.t, takeBackup(m.node, 1))
 	m.node.Config.Owners, m.node.Config.Replicas = nil, nil
 	m.node = restoreLike(m.node, restored, 1<<16)
+	m.node.RaiseLevel(graph.CurrentFeatureLevel)
 	m.verify("a restore")
 }
 
@@ -389,6 +503,16 @@ func TestPeriodsThatAreNotKeptDisappear(t *testing.T) {
 	m.verify("the expiry")
 	m.changeSchema(strings.ReplaceAll(periodTypes, "-05:30", "+01:00"))
 	poll.Until(t, "the rows of the former calendar are gone", func() bool { return len(m.periodRows()) == 0 })
+
+	// These zones have the same days, but not the same rows.
+	for _, zone := range []string{"Europe/Berlin", "Europe/Paris"} {
+		m.changeSchema(strings.ReplaceAll(periodTypes, fixedZoneOption, "time_zone: "+zone))
+		poll.Until(t, "only rows of "+zone+" remain", func() bool { return len(m.periodRows()) == 0 })
+		m.write(100)
+		poll.Until(t, zone+" has rows", func() bool { return len(m.periodRows()) > 0 })
+	}
+	m.offset.Add(int64(20 * oneDay))
+	poll.Until(t, "the expired rows of a named zone are gone", func() bool { return len(m.periodRows()) == 0 })
 	m.node.Check()
 }
 

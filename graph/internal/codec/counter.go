@@ -49,8 +49,11 @@ func AppendCounters(
 	counters []graph.CounterValue, s *graph.Schema, key, value []byte, now int64,
 ) ([]graph.CounterValue, error) {
 	periods, isPeriods := ParsePeriodKey(key)
-	if isPeriods && (periods.IsIndex() || !periods.isDeclared(s)) {
-		return counters, nil
+	var ps *graph.Periods
+	if isPeriods {
+		if ps = periods.periodsIn(s); ps == nil || periods.IsIndex() {
+			return counters, nil
+		}
 	}
 
 	row, err := counter.ParseRow(value)
@@ -68,7 +71,8 @@ func AppendCounters(
 		var ref graph.CounterRef
 		switch {
 		case isPeriods:
-			ref = graph.CounterRef{Vertex: periods.Vertex, Metric: periods.Metric, Period: periods.Period(field)}
+			ref = graph.CounterRef{Vertex: periods.Vertex, Metric: periods.Metric}
+			ref.Period = periods.Period(ps.Calendar, field)
 		case isMetrics:
 			ref = graph.CounterRef{Vertex: owner, Metric: graph.Metric(field + 1)}
 		default:

@@ -33,7 +33,7 @@ type PeriodIndex []graph.PeriodRange
 
 // AppendPeriodIndexRef is like AppendCounterRowRef for the row of a metric's PeriodIndex.
 func AppendPeriodIndexRef(c *graph.CounterRef, calendar graph.Calendar, b []byte) counter.Ref {
-	row := PeriodRow{Vertex: c.Vertex, Metric: c.Metric, Calendar: calendar, First: indexFirst}
+	row := seriesRow(c, calendar, indexFirst)
 	return counter.Ref{Slot: uint16(c.Slot()), Row: row.AppendKey(b)}
 }
 

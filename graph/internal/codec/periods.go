@@ -13,7 +13,7 @@ import (
 // exists only if one of them is not 0.
 //
 //	slot [2] | TypeDedupe [2] | slotPeriod [1] | vertex type [2] | metric [1] | step in hours [2]
-//	| ±UTC offset in minutes [2] | first period [4] | vertex ID [8]
+//	| ±graph.Calendar.ZoneCode [2] | first period [4] | vertex ID [8]
 //
 // The rows of a slot are ordered by time before they are by vertex. The expired rows are thus adjacent, and so are
 // those in the window of a ranking. The key has the calendar, so that no row is misread after that has changed.
@@ -27,34 +27,58 @@ const (
 
 // A PeriodRow identifies a row of periods, or a PeriodIndex.
 type PeriodRow struct {
-	Vertex graph.Vertex
-	Metric graph.Metric
-	graph.Calendar
-	First graph.Period // of field 0
+	Vertex   graph.Vertex
+	Metric   graph.Metric
+	Step     time.Duration
+	ZoneCode int16
+	// First is the period of field 0. If the calendar follows a zone, it is the period that has the same date in UTC,
+	// so that the key does not depend on the offsets of the zone.
+	First graph.Period
+}
+
+// seriesRow returns a row of the metric of c in the given calendar.
+func seriesRow(c *graph.CounterRef, calendar graph.Calendar, first graph.Period) PeriodRow {
+	return PeriodRow{
+		Vertex: c.Vertex, Metric: c.Metric, Step: calendar.Step, ZoneCode: calendar.ZoneCode(), First: first,
+	}
 }
 
 // PeriodRowOf returns the row that has the period of c, and the field of that period.
 func PeriodRowOf(c *graph.CounterRef, calendar graph.Calendar) (_ PeriodRow, field uint16) {
-	step := calendar.Next(0)
-	fields := c.Period / step % PeriodsPerRow
-	return PeriodRow{c.Vertex, c.Metric, calendar, c.Period - fields*step}, uint16(fields)
+	step := graph.Period(calendar.Step / time.Minute)
+	p := c.Period
+	if calendar.FollowsZone() {
+		p = graph.Period(max(calendar.Ordinal(p.Micros()), 0)) * step
+	}
+
+	fields := p / step % PeriodsPerRow
+	return seriesRow(c, calendar, p-fields*step), uint16(fields)
 }
 
-// Period returns the period of a field. The field PeriodsPerRow yields the first period of the next row.
-func (r PeriodRow) Period(field uint16) graph.Period { return r.First + graph.Period(field)*r.Next(0) }
+// Period returns the period of a field in the row's calendar. The field PeriodsPerRow yields the first period of the
+// next row.
+func (r PeriodRow) Period(calendar graph.Calendar, field uint16) graph.Period {
+	step := graph.Period(r.Step / time.Minute)
+	p := r.First + graph.Period(field)*step
+	if calendar.FollowsZone() {
+		return calendar.Nth(int64(p / step))
+	}
+	return p
+}
 
 // IsKept reports whether the schema has a use for the row at the given time.
 func (r PeriodRow) IsKept(s *graph.Schema, now int64) bool {
-	if r.IsIndex() {
-		return r.isDeclared(s)
-	}
-	return r.isDeclared(s) && s.PeriodsOf(r.Vertex.Type, r.Metric).Keeps(r.Period(PeriodsPerRow-1), now)
+	ps := r.periodsIn(s)
+	return ps != nil && (r.IsIndex() || ps.Keeps(r.Period(ps.Calendar, PeriodsPerRow-1), now))
 }
 
-// isDeclared reports whether the schema gives the row's calendar to its metric.
-func (r PeriodRow) isDeclared(s *graph.Schema) bool {
+// periodsIn returns the periods that the schema gives to the row's metric, or nil unless they have the row's calendar.
+func (r PeriodRow) periodsIn(s *graph.Schema) *graph.Periods {
 	ps := s.PeriodsOf(r.Vertex.Type, r.Metric)
-	return ps != nil && ps.Calendar == r.Calendar
+	if ps == nil || ps.Step != r.Step || ps.ZoneCode() != r.ZoneCode {
+		return nil
+	}
+	return ps
 }
 
 // appendSeriesPrefix appends the prefix of the slot's rows that have the metric and the calendar of r.
@@ -62,7 +86,7 @@ func (r PeriodRow) appendSeriesPrefix(b []byte, slot graph.Slot) []byte {
 	b = append(AppendSlotRowPrefix(b, uint16(slot)), slotPeriod)
 	b = append(binary.BigEndian.AppendUint16(b, uint16(r.Vertex.Type)), byte(r.Metric))
 	b = binary.BigEndian.AppendUint16(b, uint16(r.Step/time.Hour))
-	return binary.BigEndian.AppendUint16(b, uint16(r.Offset/time.Minute))
+	return binary.BigEndian.AppendUint16(b, uint16(r.ZoneCode))
 }
 
 // AppendKey appends the key of the row.
@@ -104,7 +128,7 @@ func ParsePeriodKey(key []byte) (r PeriodRow, ok bool) {
 	r.Vertex.Type = graph.VertexType(binary.BigEndian.Uint16(series))
 	r.Metric = graph.Metric(series[2])
 	r.Step = time.Duration(binary.BigEndian.Uint16(series[3:])) * time.Hour
-	r.Offset = time.Duration(int16(binary.BigEndian.Uint16(series[5:]))) * time.Minute
+	r.ZoneCode = int16(binary.BigEndian.Uint16(series[5:]))
 	r.First = graph.Period(binary.BigEndian.Uint32(key[seriesPrefixSize:]))
 	r.Vertex.ID = binary.BigEndian.Uint64(key[seriesPrefixSize+4:])
 	return r, true

@@ -50,6 +50,11 @@
 // Such a window loses a whole period at once, so all of its slots may need a scan. Shortly before that, a copy of the
 // index therefore starts to rank the next window. It replaces the index when the window advances.
 //
+// # Windows with a name
+//
+// A window such as yesterday has an end, so its bounds say nothing about the next one. That window gets an empty index,
+// whose scans also start shortly before it is needed.
+//
 // # Metrics that expire
 //
 // No write can give a metric an expiry, but a store can have such metrics from earlier builds. The change log does not

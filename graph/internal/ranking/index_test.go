@@ -200,7 +200,7 @@ func TestMaxGain(t *testing.T) {
 		}
 		expect := func(gain int64, kind codec.RecordKind, e edgelist.Edge) {
 			rec := &codec.Record{Kind: kind, Time: e.Time, Props: e.Props, Bits: codec.SyncVisible}
-			if got := maxGain(def, rec, since); got < max(gain, 0) {
+			if got := maxGain(def, rec, graph.Window{Since: since, Until: def.Until(since)}); got < max(gain, 0) {
 				t.Fatalf("change of kind %d to %+v: got %d, want at least %d", kind, e, got, gain)
 			}
 		}

@@ -142,7 +142,7 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 // advance brings a summary to the position of a view.
 func (s *Service) advance(ctx context.Context, sum *summary, v *view.View) error {
 	sum.resume(v)
-	sum.track(v, s.meta.NowMicros(), s.meta.CheckClock() == nil)
+	sum.track(v, s.meta.NowMicros(), s.meta.FeatureLevel(), s.meta.CheckClock() == nil)
 	defer sum.validate(v)
 	return sum.follow(ctx, v, s.summary)
 }

@@ -3,7 +3,6 @@ package ranking
 import (
 	"context"
 	"errors"
-	"math"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -18,6 +17,7 @@ type viewSource struct {
 	view  *view.View
 	def   *graph.RankingDef
 	since int64 // the start of the window, or 0
+	until int64 // its end, or math.MaxInt64
 	// periods is the window of a ranking of a metric. It includes all periods that can have a value yet.
 	periods graph.PeriodRange
 	// rows covers the whole shard. All scans of an update share it, because most slots of a small shard are
@@ -26,6 +26,11 @@ type viewSource struct {
 	// expiry observes each metric that is counted.
 	expiry nextExpiry
 }
+
+func (s *viewSource) window() graph.Window { return graph.Window{Since: s.since, Until: s.until} }
+
+// covers reports whether the window contains the time t.
+func (s *viewSource) covers(t int64) bool { return s.since <= t && t < s.until }
 
 // nextExpiry is the earliest time at which one of some metrics expires, or 0 for never.
 type nextExpiry int64
@@ -93,8 +98,8 @@ func (s *viewSource) countList(l graph.ListKey, pages edgelist.Source) (graph.Sc
 		return graph.Score{}, s.view.ListError(err, l)
 	}
 
-	if s.def.Window != 0 {
-		score, err := s.def.Weights.Score(list, graph.Window{Since: s.since, Until: math.MaxInt64})
+	if s.def.HasWindow() {
+		score, err := s.def.Weights.Score(list, s.window())
 		return score, s.view.ListError(err, l)
 	}
 	score, err := s.def.Weights.Score(list, graph.AllTime())

@@ -83,8 +83,9 @@ func (s *summary) resume(v *view.View) {
 	s.moveTo(v, v.Position)
 }
 
-// track gives the summary a tracker for each ranking of a view, and no others. now is the cluster time.
-func (s *summary) track(v *view.View, now int64, isClockRight bool) {
+// track gives the summary a tracker for each ranking of a view, and no others. now is the cluster time, and level
+// is the feature level of the cluster.
+func (s *summary) track(v *view.View, now int64, level uint32, isClockRight bool) {
 	trackers := map[string]*tracker{}
 	for _, def := range v.Schema.Rankings() {
 		t := s.trackers[def.Key]
@@ -92,7 +93,7 @@ func (s *summary) track(v *view.View, now int64, isClockRight bool) {
 			t = &tracker{first: s.totals.first, slots: make([]slot, len(s.totals.slots))}
 		}
 		if isClockRight {
-			t.moveWindow(def, now)
+			t.moveWindow(def, now, level)
 		}
 		if t.use(v, def, now) {
 			trackers[def.Key] = t

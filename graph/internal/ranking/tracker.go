@@ -17,7 +17,7 @@ const (
 	// that is further ahead is computed again, because the clock has been set back.
 	maxClockSkew = clock.MaxCorrection
 
-	// windowLead is how long before its start the next window of a metric is ranked.
+	// windowLead is how long before its start the next window is ranked.
 	windowLead = 15 * time.Minute
 )
 
@@ -26,7 +26,7 @@ type tracker struct {
 	index
 	src         viewSource
 	wantedSince atomic.Int64 // the window start that a reader waits for
-	next        *tracker     // ranks the next window of a metric, or is nil
+	next        *tracker     // ranks the next window, or is nil
 	backfill    backfillWatch
 }
 
@@ -39,30 +39,47 @@ func (t *tracker) fork(n int) *tracker {
 	return forked
 }
 
-// moveWindow advances the window to the cluster time now, and starts to rank the next one if that begins soon.
-func (t *tracker) moveWindow(def *graph.RankingDef, now int64) {
-	latest := def.Since(now + maxClockSkew.Microseconds())
+// blank returns a tracker for the same slots that knows nothing.
+func (t *tracker) blank() *tracker {
+	return &tracker{first: t.first, slots: make([]slot, len(t.slots))}
+}
+
+// moveWindow advances the window to the cluster time now, and starts to rank the next one if that begins soon. level is
+// the feature level of the cluster.
+func (t *tracker) moveWindow(def *graph.RankingDef, now int64, level uint32) {
+	latest := def.Since(now+maxClockSkew.Microseconds(), level)
 	if t.src.since > latest {
-		t.index = index{first: t.first, slots: make([]slot, len(t.slots))}
+		t.index = t.blank().index
 		t.src.since = 0
 	}
 
-	since := max(t.src.since, def.Since(now), min(t.wantedSince.Swap(0), latest))
+	since := max(t.src.since, def.Since(now, level), min(t.wantedSince.Swap(0), latest))
 	if t.next != nil && t.next.src.since == since {
 		t.index = t.next.index
-	} else if since != t.src.since {
-		t.timePassed()
+		t.src.since = since
 	}
-	t.src.since = since
+	t.advance(def, since)
 
-	switch next := def.Since(now + windowLead.Microseconds()); {
-	case def.Periods == nil || next <= since:
+	// A sliding window of edges needs no preparation, because few of its counts change in one step.
+	switch next := def.Since(now+windowLead.Microseconds(), level); {
+	case def.Periods == nil && def.Slides() || next <= since:
 		t.next = nil
 	case t.next == nil || t.next.src.since != next:
 		t.next = t.fork(0)
-		t.next.src.since = next
-		t.next.timePassed()
+		t.next.advance(def, next)
 	}
+}
+
+// advance makes the bounds valid for the window that starts at since, which must not be an earlier one.
+func (t *tracker) advance(def *graph.RankingDef, since int64) {
+	switch {
+	case since == t.src.since:
+	case def.Slides():
+		t.timePassed()
+	default: // The bounds say nothing about the times after the end of the former window.
+		t.index = t.blank().index
+	}
+	t.src.since = since
 }
 
 // use makes the tracker read a view at the cluster time now. It reports false if the view lacks a part of the window.
@@ -70,19 +87,24 @@ func (t *tracker) moveWindow(def *graph.RankingDef, now int64) {
 func (t *tracker) use(v *view.View, def *graph.RankingDef, now int64) bool {
 	t.src.view = v
 	t.src.def = def
+	t.src.until = def.Until(t.src.since)
 	if t.src.expiry.hasPassed(v.Now) {
 		t.src.expiry = 0
 		t.timePassed()
+	}
+
+	if t.next != nil {
+		t.next.use(v, def, now+windowLead.Microseconds()) // It starts later, so it cannot fail alone.
 	}
 
 	ps := def.Periods
 	if ps == nil {
 		return true
 	}
-	if t.next != nil {
-		t.next.use(v, def, now+windowLead.Microseconds()) // It starts later, so it cannot fail alone.
+	t.src.periods = graph.PeriodRange{
+		Since: ps.PeriodOf(t.src.since),
+		Until: min(ps.PeriodOf(t.src.until), ps.Stored(max(now, v.Now)).Until),
 	}
-	t.src.periods = graph.PeriodRange{Since: ps.PeriodOf(t.src.since), Until: ps.Stored(max(now, v.Now)).Until}
 	return ps.Keeps(t.src.periods.Since, v.Now)
 }
 
@@ -115,7 +137,7 @@ func (t *tracker) apply(rec *codec.Record) {
 	switch rec.Kind {
 	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecSync, codec.RecRepaired:
 		if def.Counts(rec.List) {
-			gain := maxGain(def, rec, t.src.since)
+			gain := maxGain(def, rec, t.src.window())
 			// A repair can empty a list with a negative sum.
 			t.setBound(v, func(n int64) int64 { return max(n, 0) + gain })
 		}
@@ -127,7 +149,7 @@ func (t *tracker) apply(rec *codec.Record) {
 			t.setBound(v, func(int64) int64 { return overflowedScore.Sum })
 		case rec.Kind == codec.RecCounter && def.Periods == nil:
 			t.setBound(v, func(int64) int64 { return rec.Value })
-		case rec.Kind == codec.RecPeriod && def.Periods != nil && rec.Period >= t.src.periods.Since:
+		case rec.Kind == codec.RecPeriod && def.Periods != nil && t.src.covers(rec.Period.Micros()):
 			t.setBound(v, func(n int64) int64 { return saturatingAdd(max(n, 0), periodGain(rec)) })
 		}
 
@@ -164,18 +186,18 @@ func (t *tracker) recount(v graph.Vertex) {
 	t.forget(at) // The count has failed, or a later split has moved the slot.
 }
 
-// maxGain returns the most that a change of an edge adds to the count of its vertex, in the window that starts at
-// since and in all later ones.
-func maxGain(def *graph.RankingDef, rec *codec.Record, since int64) (gain int64) {
+// maxGain returns the most that a change of an edge adds to the count of its vertex, in the window w and in all
+// parts of it.
+func maxGain(def *graph.RankingDef, rec *codec.Record, w graph.Window) (gain int64) {
 	lowest, highest := def.Weights.Bounds()
 	if rec.Kind != codec.RecAdd {
 		gain = -lowest // The former edge no longer counts.
 	}
 
 	isAbsent := rec.Kind == codec.RecSync && rec.Bits != codec.SyncVisible
-	tooOld := def.Window != 0 && rec.Time < since
+	isOutside := def.HasWindow() && (rec.Time < w.Since || rec.Time >= w.Until)
 	switch {
-	case rec.Kind == codec.RecDelete || isAbsent || tooOld:
+	case rec.Kind == codec.RecDelete || isAbsent || isOutside:
 		return gain
 	case rec.Kind == codec.RecRepaired: // The record has no labels.
 		return gain + highest

@@ -24,7 +24,7 @@ func rankAt(
 ) (top []graph.RankedVertex, unscanned int) {
 	t.Helper()
 	sum.resume(v)
-	sum.track(v, now, true)
+	sum.track(v, now, graph.CurrentFeatureLevel, true)
 	graphtest.Must(t, sum.follow(t.Context(), v, nil))
 
 	rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
@@ -98,7 +98,7 @@ func TestPreparedWindowNeedsNoScan(t *testing.T) {
 	schema, err := graph.ParseSchema([]byte(`
 vertices: [{name: note, metrics: [{name: views, periods: {step: 1d, keep: 9d}}]}]
 edges: [{name: link, from: note, to: note}]
-rankings: [{name: viewed, metric: views, window: 1d}]`))
+rankings: [{name: viewed, metric: views, window: 2d}]`))
 	graphtest.Must(t, err)
 	def := schema.Rankings()[0]
 	m := graphtest.OpenWithSchema(t, kvtest.NewMem(graph.Merger()), 0, 1, schema)

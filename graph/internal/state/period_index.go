@@ -63,7 +63,7 @@ func (cs *counterSet) periodCreated(c graph.CounterRef) error {
 	}
 
 	row, _ := codec.PeriodRowOf(&c, ps.Calendar)
-	x = x.With(graph.PeriodRange{Since: row.First, Until: row.Period(codec.PeriodsPerRow)})
+	x = x.With(graph.PeriodRange{Since: row.Period(ps.Calendar, 0), Until: row.Period(ps.Calendar, codec.PeriodsPerRow)})
 	return cs.state.PutRow(codec.AppendPeriodIndexRef(&c, ps.Calendar, nil), x.Fields())
 }
 

@@ -63,13 +63,14 @@ func (v *View) readRange(
 ) error {
 	var keyBuf, rowBuf [96]byte
 	for c.Period = r.Since; c.Period < r.Until; {
-		ref := codec.AppendPeriodRef(&c, calendar, keyBuf[:0])
-		row, err := v.counterRow(rowBuf[:0], &c, ref.Row)
+		periods, _ := codec.PeriodRowOf(&c, calendar)
+		row, err := v.counterRow(rowBuf[:0], &c, periods.AppendKey(keyBuf[:0]))
 		if err != nil {
 			return err
 		}
 
-		for field := ref.Field; field < codec.PeriodsPerRow && c.Period < r.Until; field++ {
+		for end := min(periods.Period(calendar, codec.PeriodsPerRow), r.Until); c.Period < end; {
+			_, field := codec.PeriodRowOf(&c, calendar) // A zone can skip a day, and so a field.
 			if value := row.Get(field, v.Now).Value; value != 0 {
 				fn(graph.PeriodValue{Period: c.Period, Value: value})
 			}

@@ -152,6 +152,7 @@ func decodeIncrement(p *pb.Increment) graph.CounterEdit {
 
 func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (_ *pb.GetCounterResponse, err error) {
 	resp := &pb.GetCounterResponse{}
+	var seriesLengths []int
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) (err error) {
 		requested, err := decodeGet(sc, b, req)
 		if err != nil {
@@ -162,17 +163,21 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (_ 
 		if !readsPeriods(req) {
 			return nil
 		}
-		return selectPeriods(sc, b, req, resp.Counters)
+		seriesLengths, err = selectPeriods(sc, b, req, resp.Counters)
+		return err
 	}, func(results []graph.LookupResult) error {
-		return setCounters(resp.Counters, results, req.GetByPeriod())
+		return setCounters(resp.Counters, results, seriesLengths)
 	})
 	return resp, err
 }
 
 func readsPeriods(req *pb.GetCounterRequest) bool { return req.GetWindow() != nil || req.GetByPeriod() }
 
-// selectPeriods makes the lookups of b read the window of req instead of totals. It sets the range of each counter.
-func selectPeriods(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest, counters []*pb.Counter) (err error) {
+// selectPeriods makes the lookups of b read the window of req instead of totals. It sets the range of each counter. If
+// req asks for series, it returns their lengths.
+func selectPeriods(
+	sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest, counters []*pb.Counter,
+) (seriesLengths []int, err error) {
 	kind := graph.LookupPeriods
 	if req.GetByPeriod() {
 		kind = graph.LookupSeries
@@ -182,17 +187,23 @@ func selectPeriods(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest, co
 	for i, total := range b.qs {
 		def, isMetric := sc.MetricByID(total.List.Vertex.Type, total.Metric)
 		if !isMetric {
-			return graph.Invalidf("window", "only for a metric with periods", "a counter with a key keeps no periods")
+			return nil, graph.Invalidf("window", "only for a metric with periods",
+				"a counter with a key keeps no periods")
 		}
 
 		b.qs[i], counters[i].Range, err = b.periodsLookup(kind, total.List.Vertex, def, req.GetWindow())
 		if err != nil {
-			return err
+			return nil, err
 		}
-		periods += countPeriods(counters[i].Range)
+
+		length := def.Periods.Len(b.qs[i].Periods)
+		periods += length
+		if req.GetByPeriod() {
+			seriesLengths = append(seriesLengths, length)
+		}
 	}
 
-	return checkPeriodReads("metrics", periods, maxGetPeriods)
+	return seriesLengths, checkPeriodReads("metrics", periods, maxGetPeriods)
 }
 
 // decodeGet adds a lookup for each requested counter and returns the counters. If the request names a
@@ -284,7 +295,7 @@ func (s *counterService) BatchGet(
 		return checkKeyBytes("counters", requested)
 	}, func(results []graph.LookupResult) error {
 		resp.Counters = newCounters(requested)
-		return setCounters(resp.Counters, results, false)
+		return setCounters(resp.Counters, results, nil)
 	})
 	return resp, err
 }
@@ -322,17 +333,17 @@ func newCounters(requested []*pb.CounterRef) []*pb.Counter {
 	return counters
 }
 
-// setCounters copies the results of their lookups to counters.
-func setCounters(counters []*pb.Counter, results []graph.LookupResult, byPeriod bool) (err error) {
+// setCounters copies the results of their lookups to counters. seriesLengths is nil unless they are series.
+func setCounters(counters []*pb.Counter, results []graph.LookupResult, seriesLengths []int) (err error) {
 	for i, c := range counters {
 		c.Value = results[i].Value
 		c.Exists = results[i].Found
 		c.ExpireAt = results[i].Time
-		if !byPeriod {
+		if seriesLengths == nil {
 			continue
 		}
 
-		if c.Periods, err = results[i].Series(countPeriods(c.Range)); err != nil {
+		if c.Periods, err = results[i].Series(seriesLengths[i]); err != nil {
 			return fmt.Errorf("the step of metric %s has changed: %w", c.Counter.Metric, graph.ErrNotFresh)
 		}
 	}

@@ -44,8 +44,9 @@ func (b *lookupBatch) periodsLookup(
 	}, nil
 }
 
-// countPeriods returns the number of periods in r.
-func countPeriods(r *pb.PeriodRange) int { return int((r.Until - r.Since) / r.Step) }
+// estimatePeriods returns about how many periods r has. Those of a time zone can be a little longer or shorter than the
+// step.
+func estimatePeriods(r *pb.PeriodRange) int { return int((r.Until - r.Since + r.Step/2) / r.Step) }
 
 // checkPeriodReads limits the periods that a request reads. field is the list in the request that makes it large.
 func checkPeriodReads(field string, periods, limit int) error {
@@ -66,7 +67,7 @@ func (p *feedPage) addMetricWindows(windows []*pb.MetricWindow) error {
 		}
 		p.ranges = append(p.ranges, r)
 
-		periods += countPeriods(r) * len(p.vertices)
+		periods += estimatePeriods(r) * len(p.vertices)
 		if err := checkPeriodReads("metric_windows", periods, maxFeedPeriods); err != nil {
 			return err
 		}

@@ -62,7 +62,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 			firstVersion = current.Version
 		}
 
-		next, err := current.Successor(file)
+		next, err := current.SuccessorAt(file, s.now().UnixMicro())
 		switch want := req.GetIfVersion(); {
 		case err != nil:
 			return nil, err

@@ -15,9 +15,10 @@ import (
 
 // schemaFile is a schema in YAML. It passes on the options that an undo does not need to understand.
 type schemaFile struct {
-	Vertices declarations `yaml:"vertices"`
-	Edges    declarations `yaml:"edges"`
-	Rankings declarations `yaml:"rankings,omitempty"`
+	TimeZones declarations `yaml:"time_zones,omitempty"`
+	Vertices  declarations `yaml:"vertices"`
+	Edges     declarations `yaml:"edges"`
+	Rankings  declarations `yaml:"rankings,omitempty"`
 }
 
 type declaration struct {
@@ -82,6 +83,13 @@ func (u *Undo) schemaWithDropped() (string, error) {
 	for _, r := range old.Rankings {
 		if dropped.Rankings.find(r.Name) == nil {
 			live.Rankings.add(r.Name, r)
+		}
+	}
+
+	// The periods that come back need the offsets with which they were counted.
+	for _, zone := range old.TimeZones {
+		if dropped.TimeZones.find(zone.Name) == nil {
+			live.TimeZones.add(zone.Name, zone)
 		}
 	}
 

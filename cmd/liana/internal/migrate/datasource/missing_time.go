@@ -43,7 +43,7 @@ func findUserOfTime(schema *graph.Schema, def *graph.EdgeTypeDef) string {
 func findWindowOver(schema *graph.Schema, edgeType string) string {
 	for _, ranking := range schema.Rankings() {
 		counts := slices.ContainsFunc(ranking.Edges, func(def *graph.EdgeTypeDef) bool { return def.Name == edgeType })
-		if counts && ranking.Window > 0 {
+		if counts && ranking.HasWindow() {
 			return "the ranking " + ranking.Name
 		}
 	}
