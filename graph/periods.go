@@ -96,8 +96,11 @@ func (ps *Periods) Serves(r PeriodRange, now int64) bool {
 	return isAligned && r.Since >= ps.First(now-periodGrace.Microseconds()/2)
 }
 
-// ResolveWindow widens w to whole periods of the metric. By default, the result starts with the oldest period that is
-// kept. It never extends beyond the current period. The error is an *InvalidError for the field "window".
+// ResolveWindow returns the periods of the metric that w selects, which never extend beyond the current one.
+//
+// Without a start, they begin with the oldest period that is kept. A start without an end selects the periods that
+// begin at or after it, or the current one if it is in that. Any other bound in the past must be the start of a period.
+// The error is an *InvalidError for the field "window".
 func (d *MetricDef) ResolveWindow(w Window, now int64) (r PeriodRange, err error) {
 	ps := d.Periods
 	if ps == nil {
@@ -108,27 +111,52 @@ func (d *MetricDef) ResolveWindow(w Window, now int64) (r PeriodRange, err error
 		return r, err
 	}
 
-	first := ps.First(now)
-	r = PeriodRange{Since: ps.PeriodOf(w.Since), Until: ps.Next(ps.PeriodOf(min(max(w.Until, 1)-1, now)))}
-	hasSince := w.Since != math.MinInt64
-	if !hasSince && r.Until > first {
+	first, current := ps.First(now), ps.PeriodOf(now)
+	r = PeriodRange{Since: ps.PeriodOf(w.Since), Until: min(ps.FirstFrom(w.Until), ps.Next(current))}
+	hasSince, hasUntil := w.Since != math.MinInt64, w.Until != math.MaxInt64
+	switch {
+	case !hasSince && r.Until > first:
 		r.Since = first
+	case hasSince && !hasUntil && r.Since < current:
+		r.Since = ps.FirstFrom(w.Since)
 	}
 
 	if r.Since < first {
-		reason := fmt.Sprintf("keeps its periods for %s; start the window later", formatDuration(ps.Keep))
-		switch {
-		case ps.pendingKeep != nil:
-			reason = "has no complete periods until every shard has adopted the schema; see `liana cluster status`"
-		case first == ps.Since:
-			reason = "has no complete periods that early; start the window later, " +
-				"or lower periods.since and import them (see docs/data-model.md#change-the-periods)"
-		}
-		return r, Invalidf("window.since", "a time at or after "+first.String(), "metric %s %s", d.Name, reason)
+		return r, d.tooEarlyError(first)
+	}
+	if hasSince && hasUntil && w.Since <= now && !ps.StartsPeriod(w.Since) {
+		return r, d.insidePeriodError("window.since", w.Since)
+	}
+	if w.Until <= now && !ps.StartsPeriod(w.Until) {
+		return r, d.insidePeriodError("window.until", w.Until)
 	}
 
 	if w.Since == w.Until || r.Until < r.Since {
 		r.Until = r.Since
 	}
 	return r, nil
+}
+
+// tooEarlyError refuses a window that starts before first, the oldest period of the metric that can be read.
+func (d *MetricDef) tooEarlyError(first Period) error {
+	ps := d.Periods
+	reason := fmt.Sprintf("keeps its periods for %s; start the window later", formatDuration(ps.Keep))
+	switch {
+	case ps.pendingKeep != nil:
+		reason = "has no complete periods until every shard has adopted the schema; see `liana cluster status`"
+	case first == ps.Since:
+		reason = "has no complete periods that early; start the window later, " +
+			"or lower periods.since and import them (see docs/data-model.md#change-the-periods)"
+	}
+	return Invalidf("window.since", "a time at or after "+ps.Format(first), "metric %s %s", d.Name, reason)
+}
+
+// insidePeriodError refuses a bound of a window at the time t, which would divide a period of the metric. The nearest
+// bounds come early, because a long message is truncated.
+func (d *MetricDef) insidePeriodError(field string, t int64) error {
+	ps := d.Periods
+	p := ps.PeriodOf(t)
+	allowed := fmt.Sprintf("%s or %s, or another start of a period; to read until now, omit the end",
+		ps.Format(p), ps.Format(ps.Next(p)))
+	return Invalidf(field, allowed, "the time is inside a period of metric %s", d.Name)
 }

@@ -39,13 +39,16 @@ func testPeriods(sc *scenario) {
 		a.want(request{Op: "get", Vertex: a.note(1), Metric: "reads"}, response{Value: "4321"})
 
 		fixed := request{Op: "window", Vertex: a.note(1), Metric: "reads"}
-		fixed.Since, fixed.Until = at(-3).Add(time.Hour), at(-1).Add(time.Hour)
+		fixed.Since, fixed.Until = at(-3).Add(time.Hour), at(0)
+		a.wantError(fixed, "invalid", "INVALID_FIELD") // It starts inside a period.
+
+		fixed.Since = at(-3)
 		a.want(fixed, response{Value: "320", Range: periodRange(at(-3), at(0))})
 
 		fixed.ByPeriod = true
 		a.want(fixed, response{Value: "320", Periods: []string{"300", "0", "20"}, Range: periodRange(at(-3), at(0))})
 
-		recent := request{Op: "window", Vertex: a.note(1), Metric: "reads", LastSeconds: int64(2 * day.Seconds())}
+		recent := request{Op: "window", Vertex: a.note(1), Metric: "reads", LastSeconds: int64(3 * day.Seconds())}
 		a.want(recent, response{Value: "21", Range: periodRange(at(-2), at(1))})
 
 		recent.Op, recent.VertexType, recent.IDs = "feed_window", "note", []string{a.id(2), a.id(3), a.id(1)}

@@ -10,9 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -25,35 +22,6 @@ const (
 	// keepMargin is how much longer than modelKeep a period may be readable.
 	keepMargin = 5 * time.Minute
 )
-
-// modelCalendar divides time into periods. Its times are in Unix microseconds.
-type modelCalendar struct {
-	step   int64
-	origin int64 // the start of any period
-}
-
-// newModelCalendar returns the calendar of a run that starts now. In a simulation, the first period ends within
-// minutes, and the oldest one then expires. Real clocks can be off by an hour, so their runs stay in the middle of a
-// longer period.
-func newModelCalendar(seed int64) modelCalendar {
-	now := time.Now().Truncate(time.Minute)
-	if simulation == nil {
-		return modelCalendar{step: (4 * time.Hour).Microseconds(), origin: now.Add(2 * time.Hour).UnixMicro()}
-	}
-
-	end := now.Add(time.Duration(1+uint64(seed)%4) * time.Minute)
-	return modelCalendar{step: time.Hour.Microseconds(), origin: end.UnixMicro()}
-}
-
-// option returns the YAML to append to the options of a metric.
-func (c modelCalendar) option() string {
-	west := time.Duration(c.origin%c.step) * time.Microsecond
-	return fmt.Sprintf(", periods: {step: %dh, keep: %.0fh, utc_offset: '-%02d:%02d'}",
-		c.step/time.Hour.Microseconds(), modelKeep.Hours(), west/time.Hour, west%time.Hour/time.Minute)
-}
-
-// startOf returns the start of the period that contains t.
-func (c modelCalendar) startOf(t int64) int64 { return t - (t-c.origin%c.step)%c.step }
 
 // timeSpan holds the earliest and the latest value that a time may have, in Unix microseconds.
 type timeSpan struct{ earliest, latest int64 }
@@ -68,42 +36,6 @@ func (s timeSpan) minus(d time.Duration) timeSpan {
 }
 
 func (s timeSpan) atMost(t int64) timeSpan { return timeSpan{min(s.earliest, t), min(s.latest, t)} }
-
-// checkStart returns an error unless got is the start of a period that contains a time of s.
-func (c modelCalendar) checkStart(what string, got int64, s timeSpan) error {
-	if got != c.startOf(got) || got < c.startOf(s.earliest) || got > s.latest {
-		return fmt.Errorf("%s: got %v, want the start of the period of a time from %v to %v",
-			what, time.UnixMicro(got), time.UnixMicro(s.earliest), time.UnixMicro(s.latest))
-	}
-	return nil
-}
-
-// checkRange checks the range with which a call has answered a window at the time now.
-func (c modelCalendar) checkRange(got *pb.PeriodRange, w *pb.Window, now timeSpan) error {
-	first := timeSpan{now.minus(modelKeep + keepMargin).earliest, now.minus(modelKeep).latest}
-	if w.GetSince() != 0 {
-		if w.GetSince() < c.startOf(first.earliest) {
-			return fmt.Errorf("the window {%v} starts before what is kept, but was answered", w)
-		}
-		first = timeSpan{w.GetSince(), w.GetSince()}
-	}
-
-	last := now
-	if w.GetUntil() != 0 {
-		last = now.atMost(w.GetUntil() - 1)
-	}
-	return errors.Join(
-		checkOneOf("the step", got.GetStep(), c.step),
-		c.checkStart("the first period", got.GetSince(), first),
-		c.checkStart("the last period", got.GetUntil()-c.step, last))
-}
-
-// mayRefuse reports whether err is the refusal of a window whose first period may have expired at the time now.
-func (c modelCalendar) mayRefuse(err error, w *pb.Window, now timeSpan) bool {
-	_, details := reasonOf(err)
-	isRefusal := status.Code(err) == codes.InvalidArgument && details["field"] != ""
-	return isRefusal && w.GetSince() != 0 && w.GetSince() < c.startOf(now.minus(modelKeep).latest)
-}
 
 // incrementLog is an immutable list of the increments of a metric, newest first. The empty list is nil.
 type incrementLog struct {
@@ -147,12 +79,13 @@ func (l *incrementLog) checkSum(got, since, until int64) error {
 }
 
 // checkCounter checks the sum of a window, and each period if the counter has them.
-func (l *incrementLog) checkCounter(got *pb.Counter) error {
+func (l *incrementLog) checkCounter(c modelCalendar, got *pb.Counter) error {
 	r := got.GetRange()
 	err := l.checkSum(got.GetValue(), r.GetSince(), r.GetUntil())
-	for i, value := range got.GetPeriods() {
-		start := r.GetSince() + int64(i)*r.GetStep()
-		err = errors.Join(err, l.checkSum(value, start, start+r.GetStep()))
+	start := r.GetSince()
+	for _, value := range got.GetPeriods() {
+		err = errors.Join(err, l.checkSum(value, start, c.endOf(start)))
+		start = c.endOf(start)
 	}
 	return err
 }
@@ -265,8 +198,10 @@ func (c *systemClient) drawRecentTime() int64 {
 // drawPeriodWindow returns a window that is not empty, or one without bounds.
 func (c *systemClient) drawPeriodWindow() *pb.Window {
 	since := drawFrom(c.rng, c.drawRecentTime(), c.drawTime())
-	until := since + 1 + c.rng.Int63n(modelKeep.Microseconds())
-	return drawFrom(c.rng, &pb.Window{}, &pb.Window{Since: &since}, &pb.Window{Since: &since, Until: &until})
+	calendar := c.model.schema.calendar
+	first, until := calendar.startOf(since), calendar.endOf(since+c.rng.Int63n(modelKeep.Microseconds()))
+	return drawFrom(c.rng, &pb.Window{}, &pb.Window{Since: &since}, &pb.Window{Since: &first},
+		&pb.Window{Since: &first, Until: &until}, &pb.Window{Since: &since, Until: &until})
 }
 
 func (c *systemClient) incrementPeriods() error {
@@ -308,7 +243,8 @@ func (c *systemClient) changeSummedEdgeOf(item vertexName) error {
 	return c.writeEdges(c.drawWrite([]edgeMutation{m}), c.sendSingle)
 }
 
-// readWindow is like read for a call with a window, which the server may refuse if it starts too early.
+// readWindow is like read for a call with a window, which the server may refuse if it starts too early or
+// inside a period.
 func (c *systemClient) readWindow(
 	what any, w *pb.Window, do func(context.Context, *daemon, modelView) error,
 ) error {
@@ -343,7 +279,9 @@ func (c *systemClient) getPeriods() error {
 		if err != nil {
 			return err
 		}
-		return checkAnyLog(n, v.incrementLogs(n), func(l *incrementLog) error { return l.checkCounter(got[0]) })
+		return checkAnyLog(n, v.incrementLogs(n), func(l *incrementLog) error {
+			return l.checkCounter(v.schema.calendar, got[0])
+		})
 	})
 }
 
@@ -358,8 +296,8 @@ func (c modelCalendar) readPeriods(ctx context.Context, d *daemon, req *pb.GetCo
 	err = checkOneOf("number of counters", len(resp.Counters), len(req.Metrics))
 	for _, got := range resp.Counters {
 		var periods int64
-		if req.ByPeriod {
-			periods = (got.Range.GetUntil() - got.Range.GetSince()) / c.step
+		for t := got.Range.GetSince(); req.ByPeriod && t < got.Range.GetUntil(); t = c.endOf(t) {
+			periods++
 		}
 		err = errors.Join(err, c.checkRange(got.Range, req.Window, clusterTimeSince(start)),
 			checkOneOf("number of periods", int64(len(got.Periods)), periods))
@@ -414,7 +352,7 @@ func (c modelCalendar) checksOf(logs map[counterName]*incrementLog) (checks []no
 				&pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex.ref()}, Metrics: names, ByPeriod: true})
 			for i := 0; i < len(names) && err == nil; i++ {
 				n := counterName{vertex: vertex, metric: names[i]}
-				if err = logs[n].checkCounter(got[i]); err != nil {
+				if err = logs[n].checkCounter(c, got[i]); err != nil {
 					err = fmt.Errorf("the periods of %v: %w", n, err)
 				}
 			}
@@ -433,7 +371,7 @@ func (s *systemRun) checkExportedPeriods(rows []*pb.ExportedCounter) (err error)
 		if exported[n] == nil {
 			exported[n] = map[int64]int64{}
 		}
-		if exported[n][start] != 0 || row.Value == 0 || row.GetPeriodEnd() != calendar.startOf(start)+calendar.step {
+		if exported[n][start] != 0 || row.Value == 0 || row.GetPeriodEnd() != calendar.endOf(start) {
 			err = errors.Join(err, fmt.Errorf("the exported period {%v} is repeated, empty or misaligned", row))
 		}
 		exported[n][start] = row.Value
@@ -444,13 +382,13 @@ func (s *systemRun) checkExportedPeriods(rows []*pb.ExportedCounter) (err error)
 		for _, n := range c.model.countersWithPeriods() {
 			// The export must have all periods that are certainly kept. Any other period in it must be right too.
 			starts := slices.Collect(maps.Keys(exported[n]))
-			for t := calendar.startOf(now.minus(modelKeep).latest); t <= now.earliest; t += calendar.step {
+			for t := calendar.startOf(now.minus(modelKeep).latest); t <= now.earliest; t = calendar.endOf(t) {
 				starts = append(starts, t)
 			}
 
 			log := c.model.counters[n].latest().increments
 			for _, t := range starts {
-				if sumErr := log.checkSum(exported[n][t], t, t+calendar.step); sumErr != nil {
+				if sumErr := log.checkSum(exported[n][t], t, calendar.endOf(t)); sumErr != nil {
 					err = errors.Join(err, fmt.Errorf("the exported periods of %v: %w", n, sumErr))
 				}
 			}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/proto"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -26,6 +25,7 @@ type modelRanking struct {
 	name, vertex, metric string
 	list                 modelList
 	window               time.Duration
+	day                  string // today or yesterday in modelZone, instead of a window
 	weights              modelWeights
 }
 
@@ -47,6 +47,17 @@ func (s modelSchema) rankings() []modelRanking {
 		{name: "top_authors", vertex: "user", metric: "likes_received", window: 20 * time.Hour},
 		{name: "read_authors", vertex: "user", metric: "reads_received", window: 4 * time.Hour},
 	}
+	if s.calendar.hasZone() {
+		for i, r := range rankings {
+			if r.ranksPeriods() {
+				rankings[i].window = 24 * time.Hour
+			}
+		}
+		rankings = append(rankings,
+			modelRanking{name: "read_today", vertex: "note", metric: "reads", day: "today"},
+			modelRanking{name: "liked_today", vertex: "note", list: in("like"), day: "today"},
+			modelRanking{name: "liked_yesterday", vertex: "note", list: in("like"), day: "yesterday"})
+	}
 	if s.extensions > 0 { // This ranking starts from existing edges.
 		rankings = append(rankings,
 			modelRanking{name: "hot_notes", vertex: "note", list: in("like"), window: 24 * time.Hour})
@@ -57,7 +68,7 @@ func (s modelSchema) rankings() []modelRanking {
 	return rankings
 }
 
-func (r modelRanking) ranksPeriods() bool { return r.metric != "" && r.window > 0 }
+func (r modelRanking) ranksPeriods() bool { return r.metric != "" && (r.window > 0 || r.day != "") }
 
 func (r modelRanking) yaml() string {
 	options := "count: " + r.list.kind.name
@@ -68,6 +79,9 @@ func (r modelRanking) yaml() string {
 	}
 	if r.window > 0 {
 		options += fmt.Sprintf(", window: %.0fh", r.window.Hours())
+	}
+	if r.day != "" {
+		options += fmt.Sprintf(", window: %s, time_zone: %s", r.day, modelZone)
 	}
 	return fmt.Sprintf("- {name: %s, vertex: %s, %s%s}\n", r.name, r.vertex, options, r.weights.option())
 }
@@ -93,7 +107,12 @@ func (v modelView) weigh(owner vertexName, l modelList, weights modelWeights, wi
 
 // rankedCounts returns the possible counts of the client's vertices. A vertex that is not ranked has the count 0.
 func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]countBounds {
-	counts, window := map[vertexName]countBounds{}, &pb.Window{Since: &since, Until: proto.Int64(math.MaxInt64)}
+	until := int64(math.MaxInt64)
+	if r.day != "" {
+		until = v.schema.calendar.endOf(since)
+	}
+
+	counts, window := map[vertexName]countBounds{}, &pb.Window{Since: &since, Until: &until}
 	var derived map[counterName]int64
 	if r.metric != "" {
 		derived = v.derivedCounters()
@@ -111,14 +130,14 @@ func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]coun
 		case r.metric == "":
 			b = v.weigh(vertex, r.list, r.weights, window)
 		case r.ranksPeriods() && v.exact:
-			b = logs[n].sum(since, math.MaxInt64)
+			b = logs[n].sum(since, until)
 		case isDerived && v.exact:
 			b = countBounds{sum, sum}
 		case isDerived: // The model has no history of derived counters.
 			b = countBounds{0, math.MaxInt64}
 		case r.ranksPeriods():
 			for _, log := range v.incrementLogs(n) {
-				sum := log.sum(since, math.MaxInt64)
+				sum := log.sum(since, until)
 				b = countBounds{max(0, min(b.least, sum.least)), max(b.most, sum.most)}
 			}
 		default:
@@ -181,12 +200,17 @@ func (d *daemon) checkRanking(ctx context.Context, r modelRanking, limit int, vi
 }
 
 func (v modelView) checkRankingStart(r modelRanking, since int64) error {
-	if !r.ranksPeriods() {
-		return checkWindowStart(since, r.window, clockTolerance()+systemTimeout)
+	calendar, computed := v.schema.calendar, clusterTimeSince(time.Now().Add(-systemTimeout))
+	switch {
+	case r.day == "today":
+		return calendar.checkStart("the start of today", since, computed)
+	case r.day == "yesterday":
+		return errors.Join(checkOneOf("the start of yesterday", since, calendar.startOf(since)),
+			calendar.checkStart("the end of yesterday", calendar.endOf(since), computed))
+	case r.ranksPeriods():
+		return calendar.checkRankedStart(since, r.window, computed)
 	}
-
-	computed := clusterTimeSince(time.Now().Add(-systemTimeout))
-	return v.schema.calendar.checkStart("the start of the window", since, computed.minus(r.window))
+	return checkWindowStart(since, r.window, clockTolerance()+systemTimeout)
 }
 
 func (c *systemClient) getRanking() error {

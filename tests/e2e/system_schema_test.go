@@ -234,7 +234,7 @@ func (s modelSchema) yaml() string {
 		return "name: " + name
 	}
 	var b strings.Builder
-	b.WriteString("vertices:\n")
+	b.WriteString(s.calendar.zoneYAML() + "vertices:\n")
 	for _, v := range [][2]string{{"user", "integer"}, {"note", "integer"}, {stringVertexType, "string"}} {
 		fmt.Fprintf(&b, "- name: %s\n  ids: %s\n  metrics:\n", v[0], v[1])
 		for _, m := range s.metrics() {

@@ -78,8 +78,7 @@ func (r *regionRun) checkTopScores(ctx context.Context, d *daemon, logs map[coun
 	if !maps.Equal(got, want) {
 		err = fmt.Errorf("the top scores are %v, want %v", got, want)
 	}
-	since := clusterTimeSince(start).minus(topScoresWindow)
-	return errors.Join(err, r.edgeKinds.calendar.checkStart("the start of the top scores", resp.Since, since))
+	return errors.Join(err, r.edgeKinds.calendar.checkRankedStart(resp.Since, topScoresWindow, clusterTimeSince(start)))
 }
 
 // checkTotals compares the totals with the visible edges and the counters of the model.

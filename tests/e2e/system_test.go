@@ -149,7 +149,7 @@ func newSystemRun(t *testing.T, seed int64) *systemRun {
 		operating: semaphore.NewWeighted(systemClients), hurry: make(chan struct{}), alarmsEnd: map[*process]int{},
 	}
 	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
-	s.schema.calendar = newModelCalendar(seed)
+	s.schema.calendar = drawModelCalendar(seed)
 	s.isDefaultSeed = seed < int64(len(systemConfigs()))
 	s.ctx, s.abort = context.WithCancelCause(t.Context())
 	t.Cleanup(func() { s.report(seed) })

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -105,7 +106,9 @@ func readSummaries(d *daemon, a answers) error {
 func readGroup(d *daemon, a answers, group int) error {
 	ctx, linearizable := testCtx(d.t), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	first := uint64(firstOptionID + group*verticesPerGroup)
-	viewer, lastWeek := user(first), &pb.Window{Since: new(daysAgo(7))}
+	viewer := user(first)
+	midnight := time.UnixMicro(daysAgo(7)).Truncate(24 * time.Hour) // Both versions read the same periods from it.
+	lastWeek := &pb.Window{Since: new(midnight.UnixMicro())}
 	notes := &pb.VertexBatch{Types: []string{"note"}, PackedIds: []uint64{first, first + 1, first + 2}}
 
 	page, err := d.graph.GetVertices(ctx, &pb.GetVerticesRequest{

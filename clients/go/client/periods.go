@@ -9,8 +9,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// MetricWindow selects a time range of a metric that keeps periods. The server widens it to whole periods, and ends it
-// with the current period at the latest. A window that starts before the oldest period fails with ErrInvalid.
+// MetricWindow selects a time range of a metric that keeps periods. A start without an end selects the periods that
+// begin at or after it, or else the current one. The call fails with ErrInvalid if any other bound in the past is
+// inside a period, or if the window starts before the oldest period.
 type MetricWindow struct {
 	Metric string
 	// Since is inclusive and Until is exclusive. A window without a start has all periods that are kept.
@@ -31,7 +32,8 @@ func (w MetricWindow) proto() (*pb.MetricWindow, error) {
 	return &pb.MetricWindow{Metric: w.Metric, Window: cmp.Or(window(w.Since, w.Until, false), &pb.Window{})}, nil
 }
 
-// PeriodRange describes consecutive periods of a metric. Period i starts at Since + i*Step.
+// PeriodRange describes consecutive periods of a metric. Period i starts at Since + i*Step, except that the
+// days of a metric with a time_zone follow its calendar.
 type PeriodRange struct {
 	// Until is the end of the last period, which may be in the future. It equals Since if there is no period.
 	Since, Until time.Time

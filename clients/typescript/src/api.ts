@@ -62,7 +62,8 @@ export type Increment = { readonly counter: CounterKey; readonly delta: bigint |
 /**
  * A time range of a metric that keeps periods. `lastMs` starts it that long before each call, so use it instead of
  * `window.since` in a constant. A window without a start has all periods that are kept, and one that starts before them
- * is rejected. The server widens a window to whole periods, and ends it with the current period at the latest.
+ * is rejected. A start without an end selects the periods that begin at or after it, or else the current one. Any
+ * other bound in the past must be the start of a period.
  */
 export type MetricWindow = { readonly metric: string; readonly lastMs?: number | undefined } & Input<
   Pick<graph.MetricWindow, "window">

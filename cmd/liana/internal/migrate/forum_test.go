@@ -59,17 +59,17 @@ CREATE VIEW views_received AS SELECT author, at FROM views JOIN signed_posts ON 
 // Each of these queries returns one page of the forum, as lines of text.
 const (
 	mostViewedQuery = `
-		SELECT concat_ws(' ', post, count(*)) FROM views WHERE at >= date_trunc('day', now() - interval '7 days')
+		SELECT concat_ws(' ', post, count(*)) FROM views WHERE at >= date_trunc('day', now() - interval '6 days')
 		GROUP BY post ORDER BY count(*) DESC, post`
 	topAuthorsQuery = `
 		SELECT concat_ws(' ', author, count(*)) FROM likes_received
-		WHERE at >= date_trunc('day', now() - interval '30 days')
+		WHERE at >= date_trunc('day', now() - interval '29 days')
 		GROUP BY author ORDER BY count(*) DESC, author`
 	authorPagesQuery = `
 		SELECT concat_ws(' ', id,
 			(SELECT count(*) FROM likes_received WHERE author = id),
 			(SELECT count(*) FROM likes_received
-				WHERE author = id AND at >= date_trunc('day', now() - interval '14 days')),
+				WHERE author = id AND at >= date_trunc('day', now() - interval '13 days')),
 			(SELECT count(*) FROM views_received WHERE author = id),
 			(SELECT count(*) FROM visible_follows WHERE followed = id))
 		FROM users ORDER BY id`

@@ -57,7 +57,7 @@ func TestWindowsOfMetrics(t *testing.T) {
 		t.Errorf("got the totals %v and the sums %v", totals, sums)
 	}
 
-	clitest.Run(args("counter get note:a views --since -365d")...).Prints(t, 0, "SINCE", " 35\n")
+	clitest.Run(args("counter get note:a views --since -730d")...).Prints(t, 0, "SINCE", " 35\n")
 	clitest.MustRun(t, args("counter delete note:a views")...)
 	clitest.Run(args("counter get note:a views --since -365d")...).Prints(t, 0, " 0\n")
 
@@ -73,6 +73,7 @@ func TestWindowsOfMetrics(t *testing.T) {
 		"vertex get note:a --metric views --since -1d":           "require --sum",
 		"vertex get user:a --sum shares --since -1d":             "keeps no periods",
 		"counter get note:a views --since -1d --until -2d":       "window.until",
+		"counter get note:a views --since -365d --until +1d":     "inside a period of metric views",
 		"vertex get note:a --sum visits --since -1d --until now": "visits",
 	} {
 		if got := clitest.Run(args(line)...); got.Code == 0 || !strings.Contains(got.Stderr, want) {

@@ -4,8 +4,9 @@ import java.time.Duration;
 import java.time.Instant;
 
 /**
- * Selects a time range of a metric that keeps periods. The server widens it to whole periods, and ends it with the
- * current period at the latest. A window that starts before the oldest period throws {@link LianaException.Invalid}.
+ * Selects a time range of a metric that keeps periods. A start without an end selects the periods that begin
+ * at or after it, or else the current one. The call throws {@link LianaException.Invalid} if any other bound in the
+ * past is inside a period, or if the window starts before the oldest period.
  *
  * @param since the inclusive start, or null for the oldest period that is kept
  * @param until the exclusive end, or null

@@ -5,7 +5,8 @@ import java.time.Instant;
 import java.time.temporal.ChronoUnit;
 
 /**
- * Consecutive periods of a metric. Period {@code i} starts at {@code since.plus(step.multipliedBy(i))}.
+ * Consecutive periods of a metric. Period {@code i} starts at {@code since.plus(step.multipliedBy(i))}, except
+ * that the days of a metric with a {@code time_zone} follow its calendar.
  *
  * @param until the end of the last period, which may be in the future; it equals {@code since} if there is no period
  */
