@@ -34,13 +34,15 @@ func newBarChart(name string, bars graph.Calendar, r graph.PeriodRange) barChart
 	} else if bars.Step != day {
 		title = fmt.Sprintf("%s per %d days", name, bars.Step/day)
 	}
-	if bars.Offset != 0 {
-		title += time.Time{}.In(time.FixedZone("", int(bars.Offset.Seconds()))).Format(" (UTC-07:00)")
+	if zone := bars.ZoneName(); zone != "UTC" {
+		title += " (" + zone + ")"
 	}
 
+	start := bars.Local(r.Since.Micros())
+	_, offset := start.Zone()
 	return barChart{
 		Title:  title,
-		Start:  time.UnixMicro(r.Since.Micros()).Add(bars.Offset).Unix(),
+		Start:  start.Unix() + int64(offset),
 		Step:   int64(bars.Step.Seconds()),
 		Values: make([]int64, bars.Len(r)),
 	}
@@ -49,7 +51,7 @@ func newBarChart(name string, bars graph.Calendar, r graph.PeriodRange) barChart
 // recentBars returns the last historyBars periods, including the current one.
 func recentBars(bars graph.Calendar, now time.Time) graph.PeriodRange {
 	return graph.PeriodRange{
-		Since: bars.PeriodOf(now.Add(-(historyBars - 1) * bars.Step).UnixMicro()),
+		Since: bars.Nth(bars.Ordinal(now.UnixMicro()) - (historyBars - 1)),
 		Until: bars.Next(bars.PeriodOf(now.UnixMicro())),
 	}
 }
@@ -94,13 +96,13 @@ func (c *Console) chartMetrics(
 
 		bars := m.Periods.Calendar
 		if day%bars.Step == 0 {
-			bars.Step = day
+			bars = bars.Days()
 		}
 
 		// A bar for a part of a day would look like a quiet day, so the chart starts with a complete one.
 		recent := recentBars(bars, p.now)
 		first := m.Periods.First(p.now.UnixMicro())
-		recent.Since = max(recent.Since, bars.Next(bars.PeriodOf(first.Micros()-1)))
+		recent.Since = max(recent.Since, bars.FirstFrom(first.Micros()))
 		if recent.Since >= recent.Until {
 			pending = append(pending, m.Name)
 			continue
@@ -120,8 +122,11 @@ func (c *Console) chartMetrics(
 		}
 
 		chart := newBarChart(m.Name, bars, recent)
-		for i, value := range got.GetCounters()[0].GetPeriods() {
-			chart.Values[i/int(bars.Step/m.Periods.Step)] += value
+		period := recent.Since
+		for _, value := range got.GetCounters()[0].GetPeriods() {
+			earlierBars := graph.PeriodRange{Since: recent.Since, Until: bars.PeriodOf(period.Micros())}
+			chart.Values[bars.Len(earlierBars)] += value
+			period = m.Periods.Next(period)
 		}
 		charts = append(charts, chart)
 	}

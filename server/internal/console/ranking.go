@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -11,7 +12,7 @@ import (
 type rankingDetail struct {
 	Name    string
 	Counted string // the heading of the counts
-	Since   int64  // start of the window, or 0
+	Window  string // a sentence about its bounds, or ""
 	Rows    []rankingRow
 	IsFull  bool // more vertices may have a positive count
 }
@@ -31,13 +32,31 @@ func (c *Console) loadRanking(ctx context.Context, schema *graph.Schema, name st
 	out := &rankingDetail{
 		Name:    name,
 		Counted: describeCount(schema, name),
-		Since:   resp.GetSince(),
+		Window:  describeWindow(schema, name, resp.GetSince()),
 		IsFull:  len(resp.GetEntries()) == graph.MaxRankingSize,
 	}
 	for i, e := range resp.GetEntries() {
 		out.Rows = append(out.Rows, rankingRow{i + 1, vertexTarget(e.GetVertex()), e.GetCount()})
 	}
 	return out, nil
+}
+
+// describeWindow names the bounds of a ranking's window in its time zone. since is 0 if it has no window.
+func describeWindow(schema *graph.Schema, ranking string, since int64) string {
+	if since == 0 {
+		return ""
+	}
+	def, ok := schema.Ranking(ranking)
+	if !ok {
+		def = new(graph.RankingDef) // The ranking was added after the schema was read.
+	}
+
+	calendar := def.Calendar()
+	text := "The counts start at " + calendar.Local(since).Format(time.DateTime)
+	if !def.Slides() {
+		text += " and end at " + calendar.Local(def.Until(since)).Format(time.DateTime)
+	}
+	return text + " " + calendar.ZoneName() + "."
 }
 
 // describeCount returns the name of the list or the metric that a ranking counts.

@@ -274,3 +274,22 @@ func TestRestoreToTimeReplaysPeriods(t *testing.T) {
 	restored.Run("vertex delete note:0 --wait")
 	restored.Want("export counters --vertex note:0", `^vertex,.*\n$`)
 }
+
+// The drop also removes the zone, whose offsets are in no zone database.
+func TestUndoDropRecoversTheZoneOfPeriods(t *testing.T) {
+	t.Parallel()
+	shortDay := clitest.DaysAgo(5, 0)
+	const others = "edges: [{name: cites, from: note, to: note}]\n"
+	n := clitest.StartNode(t, others+`
+time_zones: [{name: Atlantis, offsets: 2000-01-01T00:00+00:00 `+shortDay.Format(time.DateOnly)+`T03:00+01:00}]
+vertices: [{name: note, metrics: [{name: views, periods: {step: 1d, keep: 30d, time_zone: Atlantis}}]}]`)
+
+	addViews(n, 7, shortDay.Add(23*time.Hour-time.Second), 20)
+	location := startBackups(t, n)
+	addViews(n, 7, shortDay.Add(23*time.Hour), 1)
+	putSchema(t, n, others+"vertices: [{name: note}]")
+
+	n.Run("undo drop " + location + " note.views --yes")
+	n.Want("counter get note:7 views --by-period --since "+shortDay.Format(time.DateOnly),
+		`00Z +\S+T00:00:00\+01:00 +20\n.*\+01:00 +1\n`)
+}

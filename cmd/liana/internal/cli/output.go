@@ -8,12 +8,12 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
-	"time"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -107,8 +107,11 @@ func Plural[N int | int32 | int64 | uint32 | uint64](n N, noun string) string {
 }
 
 // FormatTime formats microseconds since 1970 as RFC 3339 in UTC.
-func FormatTime(micros int64) string {
-	return time.UnixMicro(micros).UTC().Format("2006-01-02T15:04:05.999999Z07:00")
+func FormatTime(micros int64) string { return FormatTimeIn(micros, graph.Calendar{}) }
+
+// FormatTimeIn is like FormatTime, but in the time zone of a calendar.
+func FormatTimeIn(micros int64, calendar graph.Calendar) string {
+	return calendar.Local(micros).Format("2006-01-02T15:04:05.999999Z07:00")
 }
 
 // FormatProperties returns a JSON object with sorted keys and only printable characters, or "" if there are no
@@ -125,14 +128,17 @@ func FormatProperties(properties map[string]string) string {
 }
 
 // FormatCounter formats a counter's key, or its vertex and metric, for display.
-func FormatCounter(ref *lianav1.CounterRef) string {
+func FormatCounter(ref *lianav1.CounterRef) string { return FormatCounterIn(ref, graph.Calendar{}) }
+
+// FormatCounterIn is like FormatCounter, but names a period in the time zone of a calendar.
+func FormatCounterIn(ref *lianav1.CounterRef, calendar graph.Calendar) string {
 	if ref.GetVertex() == nil {
 		return Escape(ref.GetKey() + string(ref.GetBinaryKey()))
 	}
 
 	name := FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
 	if ref.Period != nil {
-		name += " in the period " + FormatTime(*ref.Period)
+		name += " in the period " + FormatTimeIn(*ref.Period, calendar)
 	}
 	return name
 }

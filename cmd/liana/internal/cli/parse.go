@@ -104,14 +104,13 @@ func IsDate(text string) bool {
 	return ok
 }
 
-// DateAtOffset returns the start of a date in RFC 3339, in the time zone that is the given offset east of UTC. It
-// returns any other text unchanged.
-func DateAtOffset(text string, offset time.Duration) string {
+// DateIn returns the start of a date in RFC 3339, in the time zone of a calendar. It returns any other text unchanged.
+func DateIn(text string, calendar graph.Calendar) string {
 	date, ok := parseDate(text)
 	if !ok {
 		return text
 	}
-	return date.Add(-offset).Format(time.RFC3339)
+	return FormatTime(calendar.TimeOf(date))
 }
 
 // UnitMicros returns the number of microseconds in a time unit, and whether the unit is valid.

@@ -9,12 +9,15 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // CounterRow is a counter in the source, or one period of a metric.
 type CounterRow struct {
 	Ref *lianav1.CounterRef
+	// Calendar is that of the metric if Ref has a period.
+	Calendar graph.Calendar
 	// Key and Field locate the counter in the source. Tables lists the SQL tables in which to look first.
 	Key, Field string
 	Tables     []int
@@ -27,6 +30,9 @@ type CounterRow struct {
 	// overwrites is true if the row replaces a value other than 0.
 	overwrites bool
 }
+
+// Name describes the counter for a message.
+func (r *CounterRow) Name() string { return cli.FormatCounterIn(r.Ref, r.Calendar) }
 
 func (r *CounterRow) rejected(reason string) RejectedRow {
 	return RejectedRow{Number: r.Number, Reason: reason, Text: []byte(r.Key)}
@@ -120,7 +126,7 @@ func (c *CounterSync) confirmChange(ctx context.Context, row *CounterRow, curren
 		return nil
 	}
 
-	what := fmt.Sprintf("%s would change from %d to %d", cli.FormatCounter(row.Ref), current.GetValue(), row.Value)
+	what := fmt.Sprintf("%s would change from %d to %d", row.Name(), current.GetValue(), row.Value)
 	if current.GetValue() == row.Value {
 		what = cli.FormatCounter(row.Ref) + " would get another expiry"
 	}
@@ -261,7 +267,7 @@ func (c *CounterSync) increment(
 			t.Rejected = append(t.Rejected, rows[i].rejected(failure.GetMessage()))
 		case !result.GetChanged():
 			t.Rejected = append(t.Rejected, rows[i].rejected(
-				cli.FormatCounter(rows[i].Ref)+" would be outside the metric's min and max in the schema"))
+				rows[i].Name()+" would be outside the metric's min and max in the schema"))
 		default:
 			t.recordWritten(rows[i])
 		}

@@ -143,8 +143,8 @@ each row is one event, count the rows with the constant value:=1 in --columns an
 
 Every column must have a role, be used in --where, or be named in --ignore-columns.
 
-With the role day, each row sets one day of a metric that has periods with a step of 1d. The day
-must start where a period does, so --time-zone must match the metric's utc_offset. If the column has
+With the role day, each row sets one day of a metric that has periods with a step of 1d. A date is in
+the metric's time zone, and is rejected if --time-zone makes it start at another time. If the column has
 times of day, each row instead counts in the period that contains it. The sum of a vertex's rows also
 becomes its total. If the vertex already has another total, choose with --totals. Days that the metric
 does not keep count only in the total.

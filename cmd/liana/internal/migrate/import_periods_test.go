@@ -126,7 +126,8 @@ func TestImportFileOfDailyViews(t *testing.T) {
 	const days = "--columns vertex_id=note,day=date,value=n --time-zone Asia/Shanghai --totals keep "
 	rows := fmt.Sprintf("a,%s,100\na,%s,20\na,%s,3\nb,%[3]s,0\n", eastDate(40), eastDate(7), eastDate(1))
 
-	run(rows, "--columns vertex_id=note,day=date,value=n").Expect(t, clitest.ExitFailed, "--time-zone", "utc_offset")
+	run(rows, "--columns vertex_id=note,day=date,value=n --time-zone UTC").
+		Expect(t, clitest.ExitFailed, "--time-zone", "utc_offset")
 	run("a,1798761600,1\n", days).Expect(t, clitest.ExitFailed, "1970")
 	run("a,,1\n", days).Expect(t, clitest.ExitFailed, "day:")
 	run("a,"+eastDate(-2)+",1\n", days).Expect(t, clitest.ExitFailed, "future")

@@ -34,11 +34,11 @@ func TestRemediesForTotalsWithoutDays(t *testing.T) {
 	// A second metric costs no window.
 	n.Run("schema put " + clitest.WriteTempFile(t, withOldViews))
 	n.Want(importTotal("old_views"), "created 1")
-	n.Want(window, `Z +3\n`)
+	n.Want(window, `\+08:00 +3\n`)
 
 	// A later since does, as the question says.
 	raise := putSince(since[1])
-	n.Want(raise, "error:.*it refuses the windows of metric note.views that start before "+since[1])
+	n.Want(raise, "error:.*it refuses the windows of metric note.views that start before "+regexp.QuoteMeta(since[1]))
 	n.Run(raise + " --yes")
 	n.Want(importTotal("views"), "created 1")
 	n.Want("counter get note:a views", "views +5003 ")
@@ -46,7 +46,7 @@ func TestRemediesForTotalsWithoutDays(t *testing.T) {
 
 	// It discards no period.
 	n.Run(putSince(eastDate(10)) + " --yes")
-	n.Want(window, `Z +3\n`)
+	n.Want(window, `\+08:00 +3\n`)
 }
 
 func TestPeriodsSinceNeedsTheDaysFirst(t *testing.T) {
@@ -78,7 +78,7 @@ func TestPeriodsSinceNeedsTheDaysFirst(t *testing.T) {
 		n.Run(fmt.Sprint("counter incr note:b views 1 --time ", eastDay(age).UnixMicro()))
 	}
 	n.Want(totals, "existing 1")
-	n.Want("counter get note:a views --since -5d", `Z +20\n`)
+	n.Want("counter get note:a views --since -5d", `\+08:00 +20\n`)
 
 	// Only an admin can search the periods.
 	_, admin := n.CreateKey("ops --role admin")

@@ -320,8 +320,8 @@ func (u *Undo) checkRedeclaredPeriods() error {
 			}
 			if def.Periods.First(time.Now().UnixMicro()) < complete {
 				return fmt.Errorf("metric %s.%s has other periods than before the drop, so a window that starts "+
-					"before %v would omit recovered values; set its periods.since to %[3]v in the schema",
-					v.Name, def.Name, complete)
+					"before %s would omit recovered values; set its periods.since to %[3]s in the schema",
+					v.Name, def.Name, def.Periods.Format(complete))
 			}
 		}
 	}

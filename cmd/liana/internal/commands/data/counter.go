@@ -119,9 +119,14 @@ func (f *incrFlags) request(cmd *cobra.Command, env *cli.Env, args []string) (*l
 		return nil, err
 	}
 
-	err = resolveMetricDates(cmd.Context(), env, []*lianav1.Vertex{counter.Vertex}, []string{counter.Metric}, &f.time)
-	if err != nil {
-		return nil, err
+	if cli.IsDate(f.time) {
+		dates, err := fetchMetricDates(cmd.Context(), env, []*lianav1.Vertex{counter.Vertex}, []string{counter.Metric})
+		if err != nil {
+			return nil, err
+		}
+		if err := dates.resolve(&f.time); err != nil {
+			return nil, err
+		}
 	}
 	if f.time != "" {
 		if increment.Time, err = cli.ParseEdgeTime("--time", f.time, time.Now()); err != nil {
@@ -197,9 +202,10 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 		Short: "Read the metrics of a vertex, or a counter by key",
 		Long: `Read the metrics of a vertex, or a counter by key.
 
-With --since, --until or --by-period, it reads a window of the metrics that keep periods. The window is
-widened to whole periods, and the output says which range it covers. A window that starts before the
-oldest period is rejected.`,
+With --since, --until or --by-period, it reads a window of the metrics that keep periods. Dates are in
+the metric's time zone. --since alone selects the periods that begin at or after it, so -7d is today and
+the six days before. With --until, a bound in the past must be the start of a period. The output says
+which range it covers. A window that starts before the oldest period is rejected.`,
 		Example: `  liana counter get note:7
   liana counter get note:7 views shares
   liana counter get note:7 views --since -7d
@@ -225,20 +231,20 @@ oldest period is rejected.`,
 				request.Metrics = args[1:]
 			}
 
-			err = resolveMetricDates(cmd.Context(), env, []*lianav1.Vertex{request.Counter.Vertex}, request.Metrics,
-				&flags.window.Since, &flags.window.Until)
+			if flags.window == (cli.WindowFlags{}) && !flags.byPeriod {
+				return cmdutil.PrintCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
+			}
+
+			vertices := []*lianav1.Vertex{request.Counter.Vertex}
+			dates, err := fetchMetricDates(cmd.Context(), env, vertices, request.Metrics)
 			if err != nil {
 				return err
 			}
-			if request.Window, err = flags.window.Window(time.Now()); err != nil {
+			if request.Window, err = dates.window(flags.window, time.Now()); err != nil {
 				return err
 			}
-
-			table := printCounters
-			if request.Window != nil || request.ByPeriod {
-				table = printWindows
-			}
-			return cmdutil.PrintCall(cmd.Context(), env, env.Counters().Get, request, table)
+			return cmdutil.PrintCall(cmd.Context(), env, env.Counters().Get, request,
+				func(w io.Writer, resp *lianav1.GetCounterResponse) { printWindows(w, resp, dates) })
 		},
 	}
 
@@ -252,24 +258,33 @@ oldest period is rejected.`,
 // addPeriodFlags adds the flags that select a window of a metric.
 func addPeriodFlags(cmd *cobra.Command, f *cli.WindowFlags) {
 	cmd.Flags().StringVar(&f.Since, "since", "",
-		"add up a metric from the period with this time, such as -7d; a date is in the metric's zone")
+		"add up a metric from this time, such as -7d; a date is in the metric's zone")
 	cmd.Flags().StringVar(&f.Until, "until", "", "add up a metric until this time; a date is in the metric's zone")
 }
 
 // printWindows prints a row for each period, or else for each sum.
-func printWindows(w io.Writer, resp *lianav1.GetCounterResponse) {
+func printWindows(w io.Writer, resp *lianav1.GetCounterResponse, dates metricDates) {
 	fmt.Fprintln(w, "COUNTER\tSINCE\tUNTIL\tVALUE")
 	for _, c := range resp.GetCounters() {
-		since, length, values := c.GetRange().GetSince(), c.GetRange().GetStep(), c.GetPeriods()
-		if len(values) == 0 {
-			length = c.GetRange().GetUntil() - since
-			values = []int64{c.GetValue()}
+		calendar := dates.calendarOf(c.GetCounter().GetMetric())
+		printRow := func(since, until, value int64) {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", cli.FormatCounter(c.GetCounter()), cli.FormatTimeIn(since, calendar),
+				cli.FormatTimeIn(until, calendar), value)
 		}
 
-		for _, value := range values {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", cli.FormatCounter(c.GetCounter()), cli.FormatTime(since),
-				cli.FormatTime(since+length), value)
-			since += length
+		r := c.GetRange()
+		if len(c.GetPeriods()) == 0 {
+			printRow(r.GetSince(), r.GetUntil(), c.GetValue())
+		}
+
+		since := r.GetSince()
+		for _, value := range c.GetPeriods() {
+			until := since + r.GetStep()
+			if calendar.FollowsZone() {
+				until = calendar.FirstFrom(since + 1).Micros()
+			}
+			printRow(since, until, value)
+			since = until
 		}
 	}
 }

@@ -29,5 +29,5 @@ edges: [{name: cites, from: note, to: note}]
 		n.Want("counter get note:7 "+metric+window, ` 10\n$`)
 		n.Want("vertex get note:7 --sum "+metric+window, ` 10\n$`)
 	}
-	n.Want("counter get note:7"+window, "error:.*differ in their utc_offset")
+	n.Want("counter get note:7"+window, "error:.*differ in their time zone")
 }

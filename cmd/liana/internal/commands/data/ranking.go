@@ -1,6 +1,7 @@
 package data
 
 import (
+	"context"
 	"fmt"
 	"io"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -62,7 +64,7 @@ by ID. The result is exact, but up to 10 seconds old. It omits hidden vertices.`
 				func(w io.Writer, resp *lianav1.GetRankingResponse) {
 					// The window of a metric is shorter than declared until enough periods have passed.
 					if resp.GetSince() != 0 {
-						env.Logf("the window starts at %s", cli.FormatTime(resp.GetSince()))
+						env.Logf("the window %s", describeWindow(cmd.Context(), env, args[0], resp.GetSince()))
 					}
 					printRanking(w, resp)
 				})
@@ -71,6 +73,24 @@ by ID. The result is exact, but up to 10 seconds old. It omits hidden vertices.`
 
 	cmd.Flags().Uint32Var(&limit, "limit", 100, "maximum number of vertices to list, up to 1000")
 	return cmd
+}
+
+// describeWindow names the bounds of a ranking's window in its time zone. The ranking has already been read, so without
+// access to its definition, this names only the start, in UTC.
+func describeWindow(ctx context.Context, env *cli.Env, name string, since int64) string {
+	var def *graph.RankingDef
+	if schema, err := env.FetchSchema(ctx); err == nil {
+		def, _ = schema.Ranking(name)
+	}
+	if def == nil {
+		return "starts at " + cli.FormatTime(since)
+	}
+
+	text := "starts at " + cli.FormatTimeIn(since, def.Calendar())
+	if !def.Slides() {
+		text += " and ends at " + cli.FormatTimeIn(def.Until(since), def.Calendar())
+	}
+	return text
 }
 
 func printRanking(w io.Writer, resp *lianav1.GetRankingResponse) {

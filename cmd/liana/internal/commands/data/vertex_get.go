@@ -76,11 +76,13 @@ flags. Without such flags, the field "columns" names them.`,
 				}
 			}
 
-			err = resolveMetricDates(cmd.Context(), env, vertices, f.sums, &f.window.Since, &f.window.Until)
-			if err != nil {
-				return err
+			var dates metricDates
+			if len(f.sums) > 0 {
+				if dates, err = fetchMetricDates(cmd.Context(), env, vertices, f.sums); err != nil {
+					return err
+				}
 			}
-			req, err := f.request(vertices)
+			req, err := f.request(vertices, dates)
 			if err != nil {
 				return err
 			}
@@ -98,8 +100,10 @@ flags. Without such flags, the field "columns" names them.`,
 			}
 
 			for i, c := range resp.MetricWindows {
-				env.Logf("the sum of %s is from %s until %s", f.sums[i], cli.FormatTime(c.GetRange().GetSince()),
-					cli.FormatTime(c.GetRange().GetUntil()))
+				calendar := dates.calendarOf(f.sums[i])
+				env.Logf("the sum of %s is from %s until %s", f.sums[i],
+					cli.FormatTimeIn(c.GetRange().GetSince(), calendar),
+					cli.FormatTimeIn(c.GetRange().GetUntil(), calendar))
 			}
 			if readsAll && env.Out.JSON {
 				return f.printJSONWithNames(env, resp)
@@ -223,7 +227,9 @@ func logInactiveVertices(ctx context.Context, env *cli.Env, vertices []*lianav1.
 	return nil
 }
 
-func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVerticesRequest, err error) {
+func (f *vertexGetFlags) request(
+	vertices []*lianav1.Vertex, dates metricDates,
+) (req *lianav1.GetVerticesRequest, err error) {
 	req = &lianav1.GetVerticesRequest{
 		Vertices:       lianav1.NewVertexBatch(vertices...),
 		Metrics:        f.metrics,
@@ -232,7 +238,7 @@ func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVe
 		Consistency:    f.consistency,
 	}
 
-	window, err := f.window.Window(time.Now())
+	window, err := dates.window(f.window, time.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -319,7 +319,7 @@ func settleMetricExpiry(row *Row) {
 
 // parsePeriod makes the counter of a row a period of its metric, if the record has one.
 func (r *counterRows) parsePeriod(row *Row) error {
-	p := periodParser{schema: r.source.schema, times: &r.times, syntax: asFlags}
+	p := periodParser{schema: r.source.schema, times: &r.times, syntax: asFlags, zoneName: r.source.opts.TimeZone}
 	switch start, since := r.field("period_start"), r.field("periods_since"); {
 	case r.source.hasMoments:
 		err := p.setMoment(row, r.field("day"))

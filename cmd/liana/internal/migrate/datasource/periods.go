@@ -20,6 +20,8 @@ type periodParser struct {
 	schema *graph.Schema
 	times  *timeParser
 	syntax optionSyntax
+	// zoneName is the time zone that the user has given for the source, or "".
+	zoneName string
 }
 
 // metricOf returns the name of the row's metric for messages, and its periods. Those are nil if it has none.
@@ -33,14 +35,28 @@ func (p periodParser) metricOf(row *Row) (name string, _ *graph.Periods) {
 	return ref.Vertex.Type + "." + def.Name, def.Periods
 }
 
-// setDay selects the 24 hours that start at the given time.
+// setDay selects the day that starts at the given time. A date is in the time zone of the metric, unless the source
+// names another.
 func (p periodParser) setDay(row *Row, day string) error {
 	start, err := p.times.parse([]byte(day))
 	if err != nil {
 		return rejectf("day: %v", err)
 	}
-	if start < graph.StartOf1971 {
+
+	days := graph.Calendar{Step: 24 * time.Hour}
+	if _, ps := p.metricOf(row); ps != nil {
+		days = ps.Days()
+	}
+	if p.times.usedZone && (p.zoneName == "" || p.zoneName == days.ZoneName()) {
+		written, _ := p.times.parseAsWritten([]byte(day)) // It has just been parsed.
+		start = days.TimeOf(written.Time)
+	}
+
+	switch {
+	case start < graph.StartOf1971:
 		return rejectf("day: %.80q is in 1970; %s", day, dayNumberAdvice)
+	case days.StartsPeriod(start):
+		return p.setPeriod(row, start, days.FirstFrom(start+1).Micros())
 	}
 	return p.setPeriod(row, start, start+dayMicros)
 }
@@ -79,32 +95,44 @@ func (p periodParser) setRange(row *Row, startField, endField string) error {
 // setPeriod rejects a range that is not exactly one period, because its value could belong to several.
 func (p periodParser) setPeriod(row *Row, start, end int64) error {
 	name, ps := p.metricOf(row)
-	now := time.Now().UnixMicro()
-	switch {
-	case ps == nil:
+	if ps == nil {
 		return rejectf("the row is a period, but %s has none; "+
 			"declare a metric with `periods: {step: 1d, keep: 90d}` in the schema", name)
-	case end-start != ps.Step.Microseconds():
-		return rejectf("the row covers %v hours, but a period of %s has %v; give the metric that step",
-			(time.Duration(end-start) * time.Microsecond).Hours(), name, ps.Step.Hours())
+	}
+
+	now := time.Now().UnixMicro()
+	period := ps.PeriodOf(start)
+	length := ps.Step.Microseconds()
+	if ps.StartsPeriod(start) {
+		length = ps.Next(period).Micros() - start
+	}
+
+	shown := cli.FormatTimeIn(start, ps.Calendar)
+	switch {
+	case end-start != length:
+		return rejectf("the row covers %v hours, but a period of %s has %v; give the metric the step and the time "+
+			"zone of the source", hoursOf(end-start), name, hoursOf(length))
 	case !ps.StartsPeriod(start):
-		return rejectf("the row starts at %s, but the period of %s starts at %v; "+
-			"%s and the metric's utc_offset must both be the offset in which the source counts",
-			cli.FormatTime(start), name, ps.PeriodOf(start), p.syntax.mention("time-zone"))
+		return rejectf("the row starts at %s, but the period of %s starts at %s; "+
+			"%s and the metric's time_zone or utc_offset must both be the zone in which the source counts",
+			shown, name, ps.Format(period), p.syntax.mention("time-zone"))
 	case start > now:
-		return rejectf("the row starts at %s, which is in the future", cli.FormatTime(start))
+		return rejectf("the row starts at %s, which is in the future", shown)
 	case start < ps.Since.Micros() && start >= now-ps.Keep.Microseconds():
-		return rejectf("the row starts at %s, but the periods of %s start at %v; lower its periods.since in the schema",
-			cli.FormatTime(start), name, ps.Since)
+		return rejectf("the row starts at %s, but the periods of %s start at %s; lower its periods.since in the schema",
+			shown, name, ps.Format(ps.Since))
 	}
 
 	row.Counter.Ref.Period = &start
-	if !ps.IsReadable(ps.PeriodOf(start), now) {
+	row.Counter.Calendar = ps.Calendar
+	if !ps.IsReadable(period, now) {
 		row.Vanished = true
-		row.Warning = fmt.Sprintf("skipped, because %s has no periods before %v", name, ps.First(now))
+		row.Warning = fmt.Sprintf("skipped, because %s has no periods before %s", name, ps.Format(ps.First(now)))
 	}
 	return nil
 }
+
+func hoursOf(micros int64) float64 { return (time.Duration(micros) * time.Microsecond).Hours() }
 
 // setSince records the start of the periods that an export has for the total in row.
 func (p periodParser) setSince(row *Row, sinceField string) (err error) {

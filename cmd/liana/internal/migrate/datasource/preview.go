@@ -139,7 +139,7 @@ func (p *PreviewRow) setCounter(ctx context.Context, info Info, c *load.CounterR
 	if c.Err != nil {
 		return rejectf("%v", c.Err)
 	}
-	p.Counter = cli.FormatCounter(c.Ref)
+	p.Counter = c.Name()
 	p.Value = &c.Value
 	if c.ExpireAt != 0 {
 		p.Time = cli.FormatTime(c.ExpireAt)

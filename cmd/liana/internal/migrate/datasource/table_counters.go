@@ -194,7 +194,7 @@ func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
 
 	times := r.source.opts.Mapping.newTimeParser(timeUnits["time"])
 	times.zone = cmp.Or(times.zone, time.UTC)
-	p := periodParser{schema: r.source.schema, times: times, syntax: asKeys}
+	p := periodParser{schema: r.source.schema, times: times, syntax: asKeys, zoneName: r.source.opts.TimeZone}
 	fields := r.current.Fields
 	r.source.setValue(out.Counter, fields[1:])
 	err = p.setDay(&out, string(fields[len(fields)-1]))

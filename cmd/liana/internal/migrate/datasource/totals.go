@@ -68,7 +68,7 @@ func (r totalsReader) check(ctx context.Context, row Row) (err error) {
 	first := ps.First(now)
 	since := row.periodsSince
 	if r.source.since != "" {
-		since, err = cli.ParseEdgeTime("--periods-since", cli.DateAtOffset(r.source.since, ps.Offset), r.start)
+		since, err = cli.ParseEdgeTime("--periods-since", cli.DateIn(r.source.since, ps.Calendar), r.start)
 		if err != nil {
 			return err
 		}
@@ -78,14 +78,14 @@ func (r totalsReader) check(ctx context.Context, row Row) (err error) {
 	case since == 0 && first < ps.PeriodOf(now):
 		return fmt.Errorf("a total of %s counts in no period, so its windows would be too small; if you have the "+
 			"days, set periods.since to the first one, import them, and name it with --periods-since; otherwise %s",
-			name, remedyForTotals(ps.Next(ps.PeriodOf(now))))
+			name, remedyForTotals(ps.Format(ps.Next(ps.PeriodOf(now)))))
 	case first.Micros() < since && since == row.periodsSince && ps.PeriodOf(since).Micros() != since:
 		// A later periods.since would not help, because no period of the export fits the metric.
 		return fmt.Errorf("the periods of the export start at %s, which is inside a period of %s; give that metric "+
-			"the step and the utc_offset of the exported one", cli.FormatTime(since), name)
+			"the step and the time zone of the exported one", cli.FormatTimeIn(since, ps.Calendar), name)
 	case first.Micros() < since:
 		return fmt.Errorf("the source has no periods of %s before %s, so a window that starts earlier would be too "+
-			"small; %s", name, cli.FormatTime(since), remedyForTotals(ps.Next(ps.PeriodOf(since-1))))
+			"small; %s", name, cli.FormatTimeIn(since, ps.Calendar), remedyForTotals(ps.Format(ps.FirstFrom(since))))
 	}
 
 	// An export brings its own periods, and the application counts in the current one. Any others come from another
@@ -102,13 +102,15 @@ func (r totalsReader) check(ctx context.Context, row Row) (err error) {
 	for p := first; p < until; p = ps.Next(p) {
 		days = append(days, p)
 	}
-	err = r.checkDays(ctx, row.Counter.Ref, name, days)
+	err = r.checkDays(ctx, row.Counter.Ref, name, ps.Calendar, days)
 	r.checked[name] = err == nil
 	return err
 }
 
 // checkDays returns an error unless the metric of ref, which has the given name, has a value in each of the days.
-func (r totalsReader) checkDays(ctx context.Context, ref *lianav1.CounterRef, name string, days []graph.Period) error {
+func (r totalsReader) checkDays(
+	ctx context.Context, ref *lianav1.CounterRef, name string, calendar graph.Calendar, days []graph.Period,
+) error {
 	switch empty, err := r.source.target.emptyPeriods(ctx, ref, days); {
 	case status.Code(err) == codes.PermissionDenied:
 		return fmt.Errorf("without the admin role, the import cannot check that %s already has the days; "+
@@ -121,7 +123,7 @@ func (r totalsReader) checkDays(ctx context.Context, ref *lianav1.CounterRef, na
 	case len(empty) > 0:
 		return fmt.Errorf("%s has no value in %d of its %d earlier periods, the first of which starts at %v, so its "+
 			"windows may be too small; import those days first, or add --allow-empty-periods if they had no "+
-			"increments", name, len(empty), len(days), empty[0])
+			"increments", name, len(empty), len(days), calendar.Format(empty[0]))
 	}
 	return nil
 }
@@ -157,8 +159,8 @@ func (t Target) emptyPeriods(
 }
 
 // remedyForTotals says how to import totals whose periods start only at since.
-func remedyForTotals(since graph.Period) string {
+func remedyForTotals(since string) string {
 	return fmt.Sprintf("import the totals into a second metric without periods, or set periods.since of the metric "+
-		"to %v in the output of `liana schema get` and apply that with `liana schema put --yes`, after which the "+
+		"to %s in the output of `liana schema get` and apply that with `liana schema put --yes`, after which the "+
 		"metric refuses all earlier windows, even of what Liana has counted itself", since)
 }

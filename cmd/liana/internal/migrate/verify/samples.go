@@ -291,7 +291,7 @@ func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow)
 			}
 			left = append(left, row)
 			if attempt == maxRechecks {
-				v.addDifference(Difference{"counter", cli.FormatCounter(row.Ref), strconv.FormatInt(row.Value, 10),
+				v.addDifference(Difference{"counter", row.Name(), strconv.FormatInt(row.Value, 10),
 					strconv.FormatInt(stored[i].GetValue(), 10)})
 			}
 		}
