@@ -171,7 +171,7 @@ func (v WriteValidator) validateEdit(field func(string) string, e *CounterEdit) 
 	case e.Kind != counter.Add || e.Value < 1:
 		return Invalidf(field("delta"), "at least 1 if a quota is set", "got %d", e.Value)
 	default:
-		if err := validateQuota(field, e.Quota); err != nil {
+		if err := v.schema.validateQuota(field, e.Quota); err != nil {
 			return err
 		}
 	}

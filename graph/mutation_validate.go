@@ -77,7 +77,7 @@ func (v WriteValidator) normalizeMutation(field func(string) string, m *Mutation
 	if err := v.schema.validateConditions(field, def, m); err != nil {
 		return err
 	}
-	return validateEdgeQuota(field, def, m)
+	return v.schema.validateEdgeQuota(field, def, m)
 }
 
 // normalizePartialUpdate validates m.Keep, and clears the fields that it names.

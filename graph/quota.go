@@ -21,6 +21,34 @@ type Quota struct {
 	// UTCOffsetSeconds selects the time zone for period boundaries, in seconds east of UTC. Periods
 	// are counted from midnight on January 1, 1970 in that zone.
 	UTCOffsetSeconds int64
+	// TimeZone, if not empty, names a zone of the schema instead. A period then consists of its days, so it is shorter
+	// than PeriodSeconds if summer time begins in it. The guarantee holds with that shorter length as P.
+	TimeZone string
+}
+
+// PeriodAt returns the period between the two boundaries of q that surround the time now, which is in Unix
+// microseconds. s.HasZoneOf(q) must be true.
+func (q *Quota) PeriodAt(s *Schema, now int64) Window {
+	length := time.Duration(q.PeriodSeconds) * time.Second
+	if q.TimeZone != "" {
+		zone, _ := s.Zone(q.TimeZone)
+		days := zone.Calendar(length)
+		p := days.PeriodOf(now)
+		return Window{Since: p.Micros(), Until: days.Next(p).Micros()}
+	}
+
+	offset := q.UTCOffsetSeconds * time.Second.Microseconds()
+	since := floorDiv(now+offset, length.Microseconds())*length.Microseconds() - offset
+	return Window{Since: since, Until: since + length.Microseconds()}
+}
+
+// HasZoneOf reports whether s has the time zone that q names, if any. q may be nil.
+func (s *Schema) HasZoneOf(q *Quota) bool {
+	if q == nil || q.TimeZone == "" {
+		return true
+	}
+	_, ok := s.Zone(q.TimeZone)
+	return ok
 }
 
 // QuotaStatus is the state of a Quota after a write. The zero value means that there is none.
@@ -76,7 +104,7 @@ func (e *LimitError) Unwrap() error {
 
 // validateQuota checks the fields of q. The field function returns a field's full path in the
 // request, for error messages.
-func validateQuota(field func(string) string, q *Quota) error {
+func (s *Schema) validateQuota(field func(string) string, q *Quota) error {
 	switch {
 	case q.Name == "" || len(q.Name) > MaxQuotaName:
 		return Invalidf(field("quota.name"), fmt.Sprintf("1 to %d bytes", MaxQuotaName), "got %d bytes", len(q.Name))
@@ -88,11 +116,20 @@ func validateQuota(field func(string) string, q *Quota) error {
 	case q.UTCOffsetSeconds < -maxUTCOffsetSeconds || q.UTCOffsetSeconds > maxUTCOffsetSeconds:
 		return Invalidf(field("quota.utc_offset_seconds"), fmt.Sprintf("-%[1]d to %[1]d", maxUTCOffsetSeconds),
 			"got %d", q.UTCOffsetSeconds)
+	case q.TimeZone == "":
+	case q.UTCOffsetSeconds != 0:
+		return Invalidf(field("quota.time_zone"), "either time_zone or utc_offset_seconds", "both are set; omit one")
+	case q.PeriodSeconds%int64(day.Seconds()) != 0:
+		return Invalidf(field("quota.period_seconds"), "whole days if time_zone is set",
+			"got %d; for a shorter period, use utc_offset_seconds", q.PeriodSeconds)
+	case !s.HasZoneOf(q):
+		return Invalidf(field("quota.time_zone"), "a time zone of the schema",
+			"the schema has no zone %.64q; list it there, as in `time_zones: [{name: Europe/Berlin}]`", q.TimeZone)
 	}
 	return nil
 }
 
-func validateEdgeQuota(field func(string) string, def *EdgeTypeDef, m *Mutation) error {
+func (s *Schema) validateEdgeQuota(field func(string) string, def *EdgeTypeDef, m *Mutation) error {
 	switch {
 	case m.Quota == nil:
 		return nil
@@ -103,5 +140,5 @@ func validateEdgeQuota(field func(string) string, def *EdgeTypeDef, m *Mutation)
 		return Invalidf(field("quota"), "only with a directed edge type",
 			"a quota belongs to the source vertex, but symmetric edge type %q has no source", def.Name)
 	}
-	return validateQuota(field, m.Quota)
+	return s.validateQuota(field, m.Quota)
 }

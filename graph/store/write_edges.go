@@ -180,7 +180,7 @@ func (c *mutateCall) proposeNext(ctx context.Context, b *shardBatch, limit int) 
 		m := &c.mutations[b.indexes[n]]
 		size += mutationOverheadBytes + len(m.Props)
 		if m.Quota != nil {
-			size += mutationOverheadBytes + len(m.Quota.Name)
+			size += mutationOverheadBytes + len(m.Quota.Name) + len(m.Quota.TimeZone)
 		}
 	}
 	b.propose(ctx, c.writer.replicas, func() []byte { return codec.EncodeMutate(c.mutations, b.indexes[:n]) })

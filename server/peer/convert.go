@@ -134,6 +134,7 @@ func quotaFromProto(q *peerv1.Quota) *graph.Quota {
 		Limit:            q.Limit,
 		PeriodSeconds:    q.PeriodSeconds,
 		UTCOffsetSeconds: q.UtcOffsetSeconds,
+		TimeZone:         q.TimeZone,
 	}
 }
 
@@ -146,6 +147,7 @@ func quotaToProto(q *graph.Quota) *peerv1.Quota {
 		Limit:            q.Limit,
 		PeriodSeconds:    q.PeriodSeconds,
 		UtcOffsetSeconds: q.UTCOffsetSeconds,
+		TimeZone:         q.TimeZone,
 	}
 }
 

@@ -330,7 +330,7 @@ func TestCallsRoundTrip(t *testing.T) {
 	for i := range edits {
 		edits[i].ID.Request = "id"
 	}
-	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -3600}
+	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -3600, TimeZone: "UTC"}
 	ms[0].ID.Request, ms[1].ID.Request, ms[1].ID.Ordinal, ms[1].DstState = "id", "other", 9, graph.VertexHidden
 	ms[0].Quota, edits[2].Quota, edits[2].Receipt = quota, quota, "r"
 	edits[2].ReceiptTTLSeconds = 3600

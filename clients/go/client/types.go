@@ -174,6 +174,8 @@ type Quota struct {
 	// epoch in the time zone UTC+UTCOffset, so a 24-hour quota resets at midnight in that zone.
 	// Changing them never brings a reset forward.
 	Period, UTCOffset time.Duration
+	// TimeZone names a zone of the schema instead of UTCOffset, such as Europe/Berlin. Period must be whole days.
+	TimeZone string
 }
 
 func (q Quota) proto() *pb.Quota {
@@ -185,6 +187,7 @@ func (q Quota) proto() *pb.Quota {
 		Limit:            q.Limit,
 		PeriodSeconds:    int64(q.Period / time.Second),
 		UtcOffsetSeconds: int32(q.UTCOffset / time.Second),
+		TimeZone:         q.TimeZone,
 	}
 }
 

@@ -13,7 +13,7 @@ USER, NOTE = "user:1", "note:2"
 VERTICES = [USER, NOTE, "user:3"]
 EDGE = (USER, "like", NOTE)
 ID_LISTS: list[list[int | str]] = [[1], ["a"]]
-QUOTA = lianadb.Quota("daily", 5, timedelta(days=1), timedelta(hours=8))
+QUOTA = lianadb.Quota("daily", 5, timedelta(days=1), timedelta(hours=8), "Europe/Berlin")
 CONDITIONS = [lianadb.Condition("block", reverse=True, absent=True)]
 WINDOW = lianadb.Window(TIME, TIME + timedelta(days=1), allow_1970=True)
 METRIC_WINDOW = lianadb.MetricWindow("views", since=WINDOW.since, until=WINDOW.until)

@@ -34,9 +34,16 @@ func QuotaRefs(owner counter.Ref, name string) (usage, periodEnd counter.Ref) {
 	return usage, periodEnd
 }
 
-// appendQuota appends: "name" | ±limit | ±period | ±UTC offset.
+// appendQuota appends: "name" | ±limit | ±period | ±UTC offset | "time zone".
+//
+// The time zone is present only if the period is negated, which a release without time zones refuses. A schema has
+// zones only from feature level 2.
 func appendQuota(b []byte, q *graph.Quota) []byte {
-	return appendVarints(wire.AppendBytes(b, q.Name), q.Limit, q.PeriodSeconds, q.UTCOffsetSeconds)
+	b = wire.AppendBytes(b, q.Name)
+	if q.TimeZone == "" {
+		return appendVarints(b, q.Limit, q.PeriodSeconds, q.UTCOffsetSeconds)
+	}
+	return wire.AppendBytes(appendVarints(b, q.Limit, -q.PeriodSeconds, q.UTCOffsetSeconds), q.TimeZone)
 }
 
 func decodeQuota(d *wire.Decoder) *graph.Quota {
@@ -46,6 +53,11 @@ func decodeQuota(d *wire.Decoder) *graph.Quota {
 		PeriodSeconds:    d.Varint(),
 		UTCOffsetSeconds: d.Varint(),
 	}
+	if q.PeriodSeconds < 0 {
+		q.PeriodSeconds = -q.PeriodSeconds
+		q.TimeZone = string(d.Bytes())
+	}
+
 	if len(q.Name) > graph.MaxQuotaName || q.Limit < 1 || q.PeriodSeconds < 1 ||
 		q.PeriodSeconds > graph.MaxQuotaPeriodSeconds {
 		d.Failf("invalid quota %+v", *q)

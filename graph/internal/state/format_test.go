@@ -256,6 +256,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	})
 	line("row of a hidden add", w.Buf)
 
+	addZoneFormats(t, line)
+
 	goldentest.Check(t, "formats.txt", []byte(b.String()))
 }
 
@@ -315,6 +317,28 @@ edges: [{name: published, from: user, to: note}]
 rankings: [{name: trending, metric: views, window: 3d}]`))
 	graphtest.Must(t, err)
 	line("schema with periods", schema.Encode())
+}
+
+// addZoneFormats calls line with the encodings that involve a named time zone.
+func addZoneFormats(t *testing.T, line func(name string, v []byte)) {
+	schema, err := graph.ParseSchema([]byte(`
+time_zones: [{name: Berlin, offsets: 1970-01-01T01:00+01:00 2023-03-26T03:00+02:00}]
+vertices: [{name: note, metrics: [{name: views, periods: {step: 1d, keep: 9d, time_zone: Berlin}}]}]
+edges: [{name: cites, from: note, to: note}]`))
+	graphtest.Must(t, err)
+
+	calendar := schema.PeriodsOf(1, 1).Calendar
+	total := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 7}, Metric: 1}
+	period := total
+	period.Period = calendar.PeriodOf(1_700_000_000_000_000)
+
+	ref := codec.AppendPeriodRef(&period, calendar, nil)
+	line("key periods of zone", ref.Row)
+	line("field of period of zone", []byte{byte(ref.Field)})
+
+	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 86400, TimeZone: "Berlin"}
+	edit := graph.CounterEdit{Counter: total, Kind: counter.Add, Value: 5, Quota: quota}
+	line("cmd quota with zone", graphtest.EditCommand("", edit))
 }
 
 // addSumFormats adds the encodings of derived counters that do not fit in 64 bits or are incomplete.

@@ -42,7 +42,7 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 
 		// The proposer may have routed the mutation before a split or a schema change. Failed makes it try again.
 		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
-		if !ok {
+		if !ok || !ew.meta.schema.HasZoneOf(mu.Quota) {
 			res[i].Outcome = graph.Failed
 			continue
 		}

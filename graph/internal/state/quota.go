@@ -32,7 +32,6 @@ func (p *quotaPeriod) status() graph.QuotaStatus {
 
 // readQuota returns the running period of owner's quota q, or else the period that a write would start now.
 func (cs *counterSet) readQuota(owner counter.Ref, q *graph.Quota) (*quotaPeriod, error) {
-	const microsPerSecond = 1_000_000
 	now := cs.meta.clock.Now
 	p := &quotaPeriod{limit: q.Limit}
 	p.usageRef, p.endRef = codec.QuotaRefs(owner, q.Name)
@@ -59,9 +58,9 @@ func (cs *counterSet) readQuota(owner counter.Ref, q *graph.Quota) (*quotaPeriod
 		return p, nil
 	}
 
-	p.length = q.PeriodSeconds * microsPerSecond
-	local := now + q.UTCOffsetSeconds*microsPerSecond
-	p.end = now + p.length - (local%p.length+p.length)%p.length
+	bounds := q.PeriodAt(cs.meta.schema, now)
+	p.length = bounds.Until - bounds.Since
+	p.end = bounds.Until
 	if known {
 		p.end = max(p.end, lastEnd+min(lastLength, p.length))
 	}

@@ -5,10 +5,12 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
@@ -204,6 +206,51 @@ func TestWritesWithoutEffectReportQuota(t *testing.T) {
 	for _, got := range ed.apply(graphtest.EditCommand("", increment, increment)).([]graph.EditResult) {
 		if got.Quota != want {
 			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
+
+// A user who is active all the time must get a new quota at each midnight, also after a short day.
+func TestDailyQuotaFollowsItsZone(t *testing.T) {
+	for name, start := range map[string]string{
+		"Europe/Berlin":       "2026-03-27",
+		"Europe/Paris":        "2026-10-23",
+		"Australia/Lord_Howe": "2026-10-02",
+		"America/Santiago":    "2026-09-04",
+	} {
+		zone, err := time.LoadLocation(name)
+		graphtest.Must(t, err)
+		first, err := time.ParseInLocation(time.DateOnly, start, zone)
+		graphtest.Must(t, err)
+		schema, err := graph.ParseSchema([]byte("time_zones: [{name: " + name + "}]\n" + graph.DefaultSchema().YAML()))
+		graphtest.Must(t, err)
+
+		for _, edges := range []bool{false, true} {
+			ed := &editor{t: t, m: graphtest.OpenWithSchema(t, kvtest.NewMem(graph.Merger()), 0, 1, schema)}
+			write := quotaWrite{graph.Quota{Name: "q", Limit: 1, PeriodSeconds: 86400, TimeZone: name}, 1}
+
+			var date string
+			for i := range 5 * 48 {
+				now := first.Add(time.Duration(i) * 30 * time.Minute)
+				ed.now = now.UnixMicro()
+				got := ed.spend(edges, i, write)[0]
+
+				isNewDay := now.Format(time.DateOnly) != date
+				date = now.Format(time.DateOnly)
+				if got.accepted != isNewDay {
+					t.Fatalf("%s: the write at %v has the result %+v", name, now, got)
+				}
+			}
+		}
+	}
+}
+
+// The node that validates a write may have a newer schema than the shard. The write must be repeated then.
+func TestQuotaInUnknownZoneIsNotApplied(t *testing.T) {
+	write := quotaWrite{graph.Quota{Name: "q", Limit: 1, PeriodSeconds: 86400, TimeZone: "Europe/Berlin"}, 1}
+	for _, edges := range []bool{false, true} {
+		if got := newEditor(t).spend(edges, 1, write)[0]; got != (quotaResult{}) {
+			t.Errorf("got %+v, want no effect", got)
 		}
 	}
 }

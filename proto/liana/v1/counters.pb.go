@@ -129,7 +129,8 @@ type Increment struct {
 	ReceiptTtlSeconds int64 `protobuf:"varint,8,opt,name=receipt_ttl_seconds,json=receiptTtlSeconds,proto3" json:"receipt_ttl_seconds,omitempty"`
 	// When the event happened, in microseconds since the Unix epoch, or 0 for now. It requires a metric
 	// with periods, and may be at most 5 minutes in the future, which counts as now. If its period is no
-	// longer kept, the increment changes only the total.
+	// longer kept, the increment changes only the total. It changes nothing if the vertex has ever been
+	// deleted at or after this time.
 	Time int64 `protobuf:"varint,9,opt,name=time,proto3" json:"time,omitempty"`
 	// Leaves the periods of a metric as they are, for tools that copy a total. It excludes a time.
 	TotalOnly     bool `protobuf:"varint,10,opt,name=total_only,json=totalOnly,proto3" json:"total_only,omitempty"`
@@ -314,7 +315,8 @@ type IncrByResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The value after the call, even if it did not change.
 	Value int64 `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
-	// False if the sum would have exceeded a bound in the request or the schema.
+	// False if the sum would have exceeded a bound in the request or the schema, or if the increment is
+	// older than a deletion of its vertex.
 	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`

@@ -2929,8 +2929,10 @@ type MetricWindow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of a metric that keeps periods.
 	Metric string `protobuf:"bytes,1,opt,name=metric,proto3" json:"metric,omitempty"`
-	// It is widened to whole periods, and ends with the current one at the latest. Without `since`, it
-	// starts with the oldest period that is kept. A window that starts before that period is rejected.
+	// `since` without `until` selects the periods that begin at or after it, or else the current one.
+	// Any other bound in the past must be the start of a period. The window ends with the current period
+	// at the latest. Without `since`, it starts with the oldest period that is kept. A window that starts
+	// before that period is rejected.
 	Window        *Window `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3615,7 +3617,8 @@ type GetRankingResponse struct {
 	Entries []*RankedVertex `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// For a ranking with a window, the counts include the edges or increments whose time is at or after
 	// this one, in microseconds since the Unix epoch. It is otherwise 0. The window of a metric is shorter
-	// than declared while the metric has no older periods.
+	// than declared while the metric has no older periods. A window with a name, such as yesterday, ends
+	// with the day, the week or the month that contains this time.
 	Since         int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -110,7 +110,8 @@ type GraphClient interface {
 	DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Hides the edges of a vertex from all lists and counts, and the vertex from all rankings.
 	//
-	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
+	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN,
+	// unless their type resolves conflicts by time. Such a type stores them as hidden.
 	HideVertex(ctx context.Context, in *HideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
 	UnhideVertex(ctx context.Context, in *UnhideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
@@ -448,7 +449,8 @@ type GraphServer interface {
 	DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error)
 	// Hides the edges of a vertex from all lists and counts, and the vertex from all rankings.
 	//
-	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
+	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN,
+	// unless their type resolves conflicts by time. Such a type stores them as hidden.
 	HideVertex(context.Context, *HideVertexRequest) (*VertexJob, error)
 	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
 	UnhideVertex(context.Context, *UnhideVertexRequest) (*VertexJob, error)

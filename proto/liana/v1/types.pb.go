@@ -810,7 +810,8 @@ type PeriodRange struct {
 	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
 	// The end of the last period, which may be in the future. It equals since if there is no period.
 	Until int64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
-	// The length of each period, in microseconds.
+	// The length of each period, in microseconds. The days of a metric with a time_zone follow its
+	// calendar, so one is shorter or longer if the clocks change in it.
 	Step          int64 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -889,8 +890,11 @@ type Quota struct {
 	PeriodSeconds int64 `protobuf:"varint,3,opt,name=period_seconds,json=periodSeconds,proto3" json:"period_seconds,omitempty"`
 	// Aligns the periods to a time zone that is this many seconds east of UTC, from -64800 to 64800.
 	UtcOffsetSeconds int32 `protobuf:"varint,4,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Aligns the periods to the days of a named zone instead, such as Europe/Berlin, with summer time.
+	// The schema must have the zone, and the period must be whole days.
+	TimeZone      string `protobuf:"bytes,5,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Quota) Reset() {
@@ -949,6 +953,13 @@ func (x *Quota) GetUtcOffsetSeconds() int32 {
 		return x.UtcOffsetSeconds
 	}
 	return 0
+}
+
+func (x *Quota) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
 }
 
 // The state of a quota directly after a write. A retry with a request ID or a writer returns the state
@@ -1298,12 +1309,13 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\vPeriodRange\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\x03R\x04step\"\x86\x01\n" +
+	"\x04step\x18\x03 \x01(\x03R\x04step\"\xa3\x01\n" +
 	"\x05Quota\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
 	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
-	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds\"F\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds\x12\x1b\n" +
+	"\ttime_zone\x18\x05 \x01(\tR\btimeZone\"F\n" +
 	"\vQuotaStatus\x12\x1c\n" +
 	"\tremaining\x18\x01 \x01(\x03R\tremaining\x12\x19\n" +
 	"\breset_at\x18\x02 \x01(\x03R\aresetAt\"\xa2\x01\n" +

@@ -458,6 +458,9 @@ func (x *Quota) AppendWire(b []byte) (_ []byte, ok bool) {
 	if uint64(x.UtcOffsetSeconds) != 0 {
 		b = onepass.AppendVarint(b, 32, uint64(x.UtcOffsetSeconds))
 	}
+	if len(x.TimeZone) > 0 {
+		b = onepass.AppendString(b, 42, x.TimeZone, &ok)
+	}
 	return b, ok
 }
 
@@ -483,6 +486,8 @@ func (x *Quota) MergeWire(d *onepass.Decoder, b []byte) {
 			x.PeriodSeconds = int64(number)
 		case 32:
 			x.UtcOffsetSeconds = int32(number)
+		case 42:
+			x.TimeZone = d.String(data)
 		default:
 			d.Failed = true
 		}

@@ -966,6 +966,7 @@ type Quota struct {
 	Limit            int64                  `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	PeriodSeconds    int64                  `protobuf:"varint,3,opt,name=period_seconds,json=periodSeconds,proto3" json:"period_seconds,omitempty"`
 	UtcOffsetSeconds int64                  `protobuf:"zigzag64,4,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
+	TimeZone         string                 `protobuf:"bytes,5,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"` // A schema has zones only from feature level 2.
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1026,6 +1027,13 @@ func (x *Quota) GetUtcOffsetSeconds() int64 {
 		return x.UtcOffsetSeconds
 	}
 	return 0
+}
+
+func (x *Quota) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
 }
 
 type QuotaStatus struct {
@@ -5444,12 +5452,13 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12\x19\n" +
 	"\breset_at\x18\x03 \x01(\x03R\aresetAt\x12\x1c\n" +
-	"\tremaining\x18\x04 \x01(\x03R\tremaining\"\x86\x01\n" +
+	"\tremaining\x18\x04 \x01(\x03R\tremaining\"\xa3\x01\n" +
 	"\x05Quota\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
 	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
-	"\x12utc_offset_seconds\x18\x04 \x01(\x12R\x10utcOffsetSeconds\"F\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x12R\x10utcOffsetSeconds\x12\x1b\n" +
+	"\ttime_zone\x18\x05 \x01(\tR\btimeZone\"F\n" +
 	"\vQuotaStatus\x12\x1c\n" +
 	"\tremaining\x18\x01 \x01(\x03R\tremaining\x12\x19\n" +
 	"\breset_at\x18\x02 \x01(\x03R\aresetAt\"k\n" +

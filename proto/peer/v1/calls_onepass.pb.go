@@ -696,6 +696,9 @@ func (x *Quota) AppendWire(b []byte) (_ []byte, ok bool) {
 	if protowire.EncodeZigZag(x.UtcOffsetSeconds) != 0 {
 		b = onepass.AppendVarint(b, 32, protowire.EncodeZigZag(x.UtcOffsetSeconds))
 	}
+	if len(x.TimeZone) > 0 {
+		b = onepass.AppendString(b, 42, x.TimeZone, &ok)
+	}
 	return b, ok
 }
 
@@ -721,6 +724,8 @@ func (x *Quota) MergeWire(d *onepass.Decoder, b []byte) {
 			x.PeriodSeconds = int64(number)
 		case 32:
 			x.UtcOffsetSeconds = protowire.DecodeZigZag(number)
+		case 42:
+			x.TimeZone = d.String(data)
 		default:
 			d.Failed = true
 		}

@@ -161,6 +161,7 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 		Limit:            q.Limit,
 		PeriodSeconds:    q.PeriodSeconds,
 		UTCOffsetSeconds: int64(q.UtcOffsetSeconds),
+		TimeZone:         q.TimeZone,
 	}
 }
 

@@ -56,7 +56,7 @@ func newSamples() samples {
 			Allow1970:    true,
 		},
 		window:    client.MetricWindow{Metric: "views", Since: t, Until: t},
-		quota:     client.Quota{Name: "daily", Limit: 1, Period: time.Hour, UTCOffset: time.Minute},
+		quota:     client.Quota{Name: "daily", Limit: 1, Period: time.Hour, UTCOffset: time.Minute, TimeZone: "UTC"},
 		condition: client.Condition{Type: "block", Reverse: true, Absent: true},
 	}
 }

@@ -58,12 +58,15 @@ class Quota:
 
     Periods are aligned to the Unix epoch in the time zone that is `utc_offset` east of UTC. The first write that is
     charged in a period fixes the period's end, so another period or offset cannot make the quota reset earlier.
+
+    For whole days with summer time, set `time_zone` to a zone of the schema instead, such as "Europe/Berlin".
     """
 
     name: str
     limit: int
     period: timedelta
     utc_offset: timedelta = timedelta()
+    time_zone: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,8 +96,9 @@ class MetricWindow:
     """A time range of a metric that keeps periods. `since` is inclusive, and `until` is exclusive.
 
     `last` starts the window that long before each call, so use it instead of `since` in a constant. A window without
-    a start has all periods that are kept, and one that starts before them raises InvalidError. The server widens a
-    window to whole periods, and ends it with the current period at the latest.
+    a start has all periods that are kept, and one that starts before them raises InvalidError. A start without an end
+    selects the periods that begin at or after it, or else the current one. Any other bound in the past must be the
+    start of a period.
     """
 
     metric: str
@@ -345,7 +349,7 @@ def to_quota(quota: Quota | None) -> pb.Quota | None:
         return None
     return pb.Quota(
         name=quota.name, limit=quota.limit, period_seconds=to_units(quota.period, "seconds", "quota.period"),
-        utc_offset_seconds=to_units(quota.utc_offset, "seconds", "quota.utc_offset"),
+        utc_offset_seconds=to_units(quota.utc_offset, "seconds", "quota.utc_offset"), time_zone=quota.time_zone,
     )
 
 

@@ -12,9 +12,9 @@ import (
 )
 
 // QuotaZoneHelp explains the optional time zone of a QuotaFlag.
-const QuotaZoneHelp = "periods are aligned to UTC unless an offset follows, as in 1d+08:00"
+const QuotaZoneHelp = "periods are aligned to UTC unless a zone follows, as in 1d+08:00 or 1d@Europe/Berlin"
 
-var quotaSyntax = regexp.MustCompile(`^(.+)=(\d+)/(\d{1,9})([smhdw])([+-]\d\d:\d\d)?$`)
+var quotaSyntax = regexp.MustCompile(`^(.+)=(\d+)/(\d{1,9})([smhdw])(?:([+-]\d\d:\d\d)|@([^=]+))?$`)
 
 // QuotaFlag is a pflag.Value for NAME=LIMIT/PERIOD. The server checks the ranges of the fields.
 type QuotaFlag struct {
@@ -35,8 +35,8 @@ func (f *QuotaFlag) Set(text string) error {
 
 	parts := quotaSyntax.FindStringSubmatch(text)
 	if parts == nil || !utf8.ValidString(text) {
-		return errors.New(
-			"want NAME=LIMIT/PERIOD, such as likes=100/1d or likes=100/1d+08:00; the units are s, m, h, d and w")
+		return errors.New("want NAME=LIMIT/PERIOD, such as likes=100/1d, likes=100/1d+08:00 or " +
+			"likes=100/1d@Europe/Berlin; the units are s, m, h, d and w")
 	}
 
 	limit, err := ParseInt("LIMIT", parts[2])
@@ -61,6 +61,7 @@ func (f *QuotaFlag) Set(text string) error {
 		Limit:            limit,
 		PeriodSeconds:    periods * (unit / 1e6),
 		UtcOffsetSeconds: int32(offset),
+		TimeZone:         parts[6],
 	}
 	return nil
 }

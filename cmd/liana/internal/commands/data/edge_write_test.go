@@ -11,6 +11,7 @@ import (
 func TestWriteOptions(t *testing.T) {
 	for _, ids := range []string{"", ", ids: string"} {
 		srv := lianatest.Start(t, lianatest.WithSchema(`
+time_zones: [{name: Asia/Tokyo}]
 vertices: [{name: user`+ids+`}, {name: note`+ids+`}, {name: comment}]
 edges:
   - {name: like, from: user, to: [note, comment], max_out_degree: 2}
@@ -48,6 +49,9 @@ edges:
 			{"counter incr --key claps --quota user:2=5/366d", 0, "VALUE CHANGED REMAINING RESETS 6 yes 4 20"},
 
 			{"edge add user:3 friend user:5 --quota q=1/1d", 1, "symmetric"},
+			{"counter incr --key days 6 --quota q=5/1d@Asia/Tokyo", 1, `T15:00:00Z`},
+			{"edge add user:3 like note:1 --quota q=1/1d@Europe/Paris", 1, "as in `time_zones: ["},
+			{"edge add user:3 like note:1 --quota q=1/1h@Asia/Tokyo", 1, "whole days"},
 			{"edge add user:3 like note:1 --quota q=0/1d", 1, "field: quota.limit"},
 			{"edge add user:3 like note:1 --quota q=1/367d", 1, "field: quota.period_seconds"},
 			{"edge add user:3 like note:1 --quota q=1/1d+19:00", 1, "field: quota.utc_offset_seconds"},

@@ -1,6 +1,7 @@
 package io.github.lianadb.client;
 
 import java.time.Duration;
+import java.time.ZoneId;
 import java.time.ZoneOffset;
 
 /**
@@ -14,12 +15,17 @@ import java.time.ZoneOffset;
  * @param name distinguishes the quotas of one source vertex or counter, in 1 to 320 bytes
  * @param period whole seconds, from 1 second to 366 days
  * @param offset the time zone to whose midnight the periods are aligned
+ * @param timeZone a named zone of the schema to use instead of the offset, or null; the period must be whole days
  */
-public record Quota(String name, long limit, Duration period, ZoneOffset offset) {
+public record Quota(String name, long limit, Duration period, ZoneOffset offset, ZoneId timeZone) {
     public Quota {
         if (period.getNano() != 0) {
             throw LianaException.invalid("quota.period", "must be a whole number of seconds, but is " + period);
         }
+    }
+
+    public Quota(String name, long limit, Duration period, ZoneOffset offset) {
+        this(name, limit, period, offset, null);
     }
 
     public static Quota of(String name, long limit, Duration period) {
@@ -32,11 +38,17 @@ public record Quota(String name, long limit, Duration period, ZoneOffset offset)
     }
 
     public Quota withOffset(ZoneOffset offset) {
-        return new Quota(name, limit, period, offset);
+        return new Quota(name, limit, period, offset, timeZone);
+    }
+
+    /** Returns a quota whose days follow a zone of the schema, such as Europe/Berlin, with summer time. */
+    public Quota withTimeZone(ZoneId timeZone) {
+        return new Quota(name, limit, period, offset, timeZone);
     }
 
     io.github.lianadb.liana.v1.Quota toProto() {
         return io.github.lianadb.liana.v1.Quota.newBuilder().setName(name).setLimit(limit)
-                .setPeriodSeconds(period.getSeconds()).setUtcOffsetSeconds(offset.getTotalSeconds()).build();
+                .setPeriodSeconds(period.getSeconds()).setUtcOffsetSeconds(offset.getTotalSeconds())
+                .setTimeZone(timeZone == null ? "" : timeZone.getId()).build();
     }
 }

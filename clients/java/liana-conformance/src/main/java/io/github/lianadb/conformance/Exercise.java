@@ -5,6 +5,7 @@ import static io.github.lianadb.client.WriteOption.*;
 import io.github.lianadb.client.*;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.ZoneId;
 import java.time.ZoneOffset;
 import java.util.List;
 import java.util.Map;
@@ -29,7 +30,8 @@ final class Exercise {
             .includeDetails().topLabels(KIND, 3).newestNeighbors(KIND, 3)
             .metricWindow(WINDOW).metricWindow(MetricWindow.last("views", Duration.ofHours(1))).build();
     private static final RequestId ID = requestId("id");
-    private static final WithQuota QUOTA = quota(Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)));
+    private static final WithQuota QUOTA = quota(
+            Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)).withTimeZone(ZoneId.of("Europe/Berlin")));
     private static final WithCondition CONDITION = unlessReverseExists("block");
     private static final ForUpdateMutation MASK = updateMask(Edge.Field.TIME);
     private static final ForIncrement RECEIPT_TTL = receiptTtl(Duration.ofHours(1));
