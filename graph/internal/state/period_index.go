@@ -63,7 +63,8 @@ func (cs *counterSet) periodCreated(c graph.CounterRef) error {
 	}
 
 	row, _ := codec.PeriodRowOf(&c, ps.Calendar)
-	x = x.With(graph.PeriodRange{Since: row.Period(ps.Calendar, 0), Until: row.Period(ps.Calendar, codec.PeriodsPerRow)})
+	first, end := row.Period(ps.Calendar, 0), row.Period(ps.Calendar, codec.PeriodsPerRow)
+	x = x.With(graph.PeriodRange{Since: first, Until: end})
 	return cs.state.PutRow(codec.AppendPeriodIndexRef(&c, ps.Calendar, nil), x.Fields())
 }
 
