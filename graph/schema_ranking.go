@@ -201,7 +201,8 @@ func (d *RankingDef) CheckReadable(now int64) error {
 	}
 
 	first := d.Periods.First(now)
-	if first.Micros() > now || d.named != nil && first.Micros() >= d.named.at(*d.days, now).Until {
+	endsTooEarly := d.named != nil && d.named.at(*d.days, now).Until <= first.Micros()
+	if first.Micros() > now || endsTooEarly {
 		return fmt.Errorf("metric %s has no complete period before %s: %w",
 			d.doc.Metric, d.Periods.Format(first), ErrRankingNotReady)
 	}

@@ -261,7 +261,8 @@ func (m *periodModel) editViews(note uint64, at int64) graph.CounterEdit {
 	default:
 		e.Time = at
 		deletion := m.deleted[note]
-		if n%2 == 0 || deletion.Since <= at && at <= deletion.Until {
+		isDuringDeletion := deletion.Since <= at && at <= deletion.Until
+		if n%2 == 0 || isDuringDeletion {
 			e.Time, at = 0, m.now().UnixMicro()
 		}
 		e.Kind = counter.Add

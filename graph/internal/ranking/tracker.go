@@ -61,8 +61,9 @@ func (t *tracker) moveWindow(def *graph.RankingDef, now int64, level uint32) {
 	t.advance(def, since)
 
 	// A sliding window of edges needs no preparation, because few of its counts change in one step.
+	slidesOverEdges := def.Periods == nil && def.Slides()
 	switch next := def.Since(now+windowLead.Microseconds(), level); {
-	case def.Periods == nil && def.Slides() || next <= since:
+	case slidesOverEdges || next <= since:
 		t.next = nil
 	case t.next == nil || t.next.src.since != next:
 		t.next = t.fork(0)
