@@ -200,7 +200,10 @@ func (g *gateway) read(ro graph.ReadOptions, qs []graph.Lookup) ([]graph.LookupR
 	c.t.Helper()
 
 	before := c.rows.Load()
-	results := make([]graph.LookupResult, graph.CountRows(qs))
+
+	// Callers reuse their results without clearing them.
+	used := graph.LookupResult{Found: true, Value: 7, Time: 7, Props: []byte{7}}
+	results := slices.Repeat([]graph.LookupResult{used}, graph.CountRows(qs))
 	token, err := g.Lookup(c.t.Context(), c, ro, qs, graph.AllTime(), results)
 	must(c.t, err)
 	return results, token, int(c.rows.Load() - before)

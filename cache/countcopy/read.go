@@ -37,6 +37,7 @@ func (c *Copies) Lookup(
 
 	r := c.reads.Get().(*read)
 	defer c.release(r)
+	clear(results)
 	r.session, r.results = ro.Token, results
 	r.Start(qs)
 	c.readTable(r)
