@@ -1,4 +1,9 @@
-vertices: [{name: user}, {name: note, metrics: [{name: views}]}, {name: visitor}, {name: topic}]
+vertices:
+  - {name: user}
+  - {name: note, metrics: [{name: views}]}
+  - {name: visitor}
+  - {name: topic}
+  - {name: record, ids: string}
 edges:
   - {name: seen, from: visitor, to: note, ttl: 30d}
   - {name: vote, from: user, to: note, labels: one, allowed_labels: [up, down]}
@@ -7,3 +12,6 @@ edges:
   - {name: placeholder, from: user, to: user}
   - {name: top, from: topic, to: note}
   - {name: hot, from: topic, to: note}
+  - {name: published, from: user, to: note}
+  - {name: star, from: user, to: note, conflicts: {by_time: 7d}}
+  - {name: subject, from: record, to: note, conflicts: {by_time: 7d}}
