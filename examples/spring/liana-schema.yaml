@@ -7,6 +7,7 @@ vertices:
     metrics: [{name: views, periods: {step: 1d, keep: 90d}}, {name: claps}]
 edges:
   - {name: published, from: user, to: note}
+  - {name: follow, from: user, to: user}
   - {name: like, from: user, to: note, inverse: liked_by}
   - {name: favorite, from: user, to: note}
   - {name: bought, from: user, to: note}

@@ -98,7 +98,7 @@ class LikeController {
         return ranking.stream().map(n -> Map.of("id", n.vertex().id(), "likes", n.count())).toList();
     }
 
-    private static Vertex user(long id) {
+    static Vertex user(long id) {
         return Vertex.of("user", id);
     }
 
