@@ -12,6 +12,7 @@ curl -s -X PATCH 127.0.0.1:7401/v1/edges --json '{"edge": {"src": {"type": "user
 curl -s 127.0.0.1:7401/v1/edges:mutate --json '{"mutations": [{"op": "ADD", "type": "like", "src_id": "43", "dst_id": "7"}, {"op": "DELETE", "type": "like", "src_id": "44", "dst_id": "7"}]}'  # → "outcomes":["CHANGED","UNCHANGED"]
 curl -s 127.0.0.1:7401/v1/edges:has --json '{"type": "like", "src_ids": ["42"], "dst_ids": ["7", "8"]}'  # → "exists":[true,false]
 curl -s '127.0.0.1:7401/v1/vertices/note/7/edges/like:count?direction=IN&consistency.level=LINEARIZABLE'  # → "count":"2"
+curl -s '127.0.0.1:7401/v1/vertices/note/7/edges/liked_by:count?by_period.step=DAY&by_period.time_zone=Europe/Berlin&window.since=1711839600000000&window.until=1711922400000000'  # → "until":"1711922400000000"
 curl -s 127.0.0.1:7401/v1/edges:batchCount --json '{"vertices": {"types": ["note"], "ids": [7, 8]}, "lists": [{"type": "like", "direction": "IN"}]}'  # → "counts":["2","0"]
 curl -s '127.0.0.1:7401/v1/vertices/note/7/edges/like?direction=IN&order=ID_ASCENDING&page_size=1'  # → "next_page_token"
 curl -s -X DELETE '127.0.0.1:7401/v1/vertices/user/43/edges/like/note/7?wait=FORWARD'  # → "changed":true

@@ -26,7 +26,7 @@ var typedMethods = map[string][]string{
 	"Graph.HasEdge":         {"hasEdge"},
 	"Graph.HasEdges":        {"hasEdges"},
 	"Graph.ListEdges":       {"listEdges", "listEdgesVia", "edges"},
-	"Graph.CountEdges":      {"countEdges", "topLabels"},
+	"Graph.CountEdges":      {"countEdges", "countEdgesByPeriod", "topLabels"},
 	"Graph.BatchCountEdges": {"batchCountEdges"},
 	"Graph.GetVertices":     {"getVertices"},
 	"Graph.GetRanking":      {"getRanking"},

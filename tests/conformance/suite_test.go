@@ -114,6 +114,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "Jobs", testJobs)
 		s.run(t, "AnonymousFeed", testAnonymousFeed)
 		s.run(t, "Periods", testPeriods)
+		s.run(t, "EdgeSeries", testEdgeSeries)
 		s.run(t, "CountMembers", testCountMembers)
 		s.run(t, "Tracing", func(sc *scenario) { testTracing(sc, traces) })
 		s.run(t, "Links", testLinks)

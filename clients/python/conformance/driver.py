@@ -206,6 +206,13 @@ class Driver:
                 return {"exists": await value(c.has_edge(src, edge_type, dst))}
             case "count":
                 return {"count": str(await value(c.count_edges(vertex, edge_type, incoming=incoming)))}
+            case "series":
+                calendar = lianadb.Calendar(lianadb.CalendarStep[r["step"]], time_zone=r["time_zone"])
+                span = lianadb.Window(time_of(r, "since"), time_of(r, "until"))
+                series = await value(
+                    c.count_edges_by_period(vertex, edge_type, calendar, window=span, incoming=incoming)
+                )
+                return {"periods": [f"{p.since.timestamp():.0f} {p.until.timestamp():.0f} {p.count}" for p in series]}
             case "list":
                 edges = c.edges(vertex, edge_type, incoming=incoming, page_size=r.get("page_size") or 100)
                 return {"ids": [(edge.src if incoming else edge.dst).id async for edge in each(edges)]}

@@ -18,6 +18,7 @@ CONDITIONS = [lianadb.Condition("block", reverse=True, absent=True)]
 WINDOW = lianadb.Window(TIME, TIME + timedelta(days=1), allow_1970=True)
 METRIC_WINDOW = lianadb.MetricWindow("views", since=WINDOW.since, until=WINDOW.until)
 KIND = lianadb.ListKind("like", incoming=True, neighbor_type="user", label="heart")
+WEEKS = lianadb.Calendar(lianadb.CalendarStep.WEEK, time_zone="UTC", utc_offset=timedelta(hours=8), week_start="sunday")
 VIA = lianadb.Via("follow", incoming=True, neighbor_type="user", label="close", limit=3, extra_types=["like"])
 
 DETAILS: Options = {"properties": {"via": "web"}, "time": TIME, "expire_at": TIME}
@@ -68,6 +69,7 @@ EXERCISES = {
     "list_edges_via": [call(NOTE, "like", VIA)],
     "edges": [call(NOTE, "like", **PAGE)],
     "count_edges": [call(NOTE, "like", label="heart", **FILTER)],
+    "count_edges_by_period": [call(NOTE, "like", WEEKS, label="heart", **FILTER)],
     "batch_count_edges": [call("note", ids, [KIND], window=WINDOW) for ids in ID_LISTS],
     "top_labels": [call(NOTE, "like", 3, **FILTER)],
     "get_vertices": [call("note", ids, **FEED) for ids in ID_LISTS],

@@ -38,6 +38,8 @@ interface Request {
   time?: string;
   last_seconds?: number;
   by_period?: boolean;
+  step: liana.Calendar["step"];
+  time_zone?: string;
   max_edges?: number;
   in?: boolean;
   page_size?: number;
@@ -185,6 +187,11 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       return { exists: await api.hasEdge(edge, read) };
     case "count":
       return { count: await api.countEdges(list) };
+    case "series": {
+      const { window } = parseWindow(r);
+      const periods = await api.countEdgesByPeriod({ ...list, window }, { step: r.step, timeZone: r.time_zone });
+      return { periods: periods.map((p) => `${p.since.getTime() / 1000} ${p.until.getTime() / 1000} ${p.count}`) };
+    }
     case "list": {
       const ids = [];
       for await (const { src, dst } of api.edges({ ...list, pageSize: r.page_size })) ids.push((r.in ? src : dst).id);

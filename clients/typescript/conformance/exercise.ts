@@ -18,6 +18,7 @@ const imported = { requestId, cause: "IMPORT" } as const;
 const batchWrite = { wait: "FORWARD", requestId, allow1970: true } as const;
 const write = { ...batchWrite, returnCount: true, conditions };
 const window = { since: time, until: expireAt, allow1970: true };
+const weeks = { step: "WEEK", timeZone: "UTC", utcOffsetSeconds: 3600, weekStart: "sunday" } as const;
 const kind = { type: "like", direction: "IN", neighborType: "user" } as const;
 const labeled = { ...kind, label: "label" };
 const list = { vertex: note, ...kind, window };
@@ -57,6 +58,7 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   ],
   edges: (api, read) => [first(api.edges({ ...listQuery, ...read }))],
   countEdges: (api, read) => [api.countEdges({ ...list, label: "label", ...read })],
+  countEdgesByPeriod: (api, read) => [api.countEdgesByPeriod({ ...list, ...read }, weeks)],
   batchCountEdges: (api, read) => [api.batchCountEdges([note], { lists: [labeled], window, ...read })],
   topLabels: (api, read) => [api.topLabels({ ...list, ...read }, 3)],
   getVertices: (api, read) => [

@@ -17,6 +17,7 @@ import {
   type Intersection,
   type Jobs,
   type MemberCount,
+  type PeriodCount,
   type Ranking,
   type SetMember,
   type SetPage,
@@ -36,6 +37,7 @@ import {
   type WithQuota,
   withQuota,
 } from "./results";
+import { toDate } from "./time";
 import type { Tracker } from "./tracker";
 
 /** A vertex as an argument. */
@@ -68,6 +70,11 @@ export type Increment = { readonly counter: CounterKey; readonly delta: bigint |
 export type MetricWindow = { readonly metric: string; readonly lastMs?: number | undefined } & Input<
   Pick<graph.MetricWindow, "window">
 >;
+/**
+ * Divides time into the periods of a time zone, which is UTC by default. `timeZone` is an IANA name, such as
+ * "Europe/Berlin". For a fixed zone, set `utcOffsetSeconds` instead. `weekStart` is a day such as "sunday".
+ */
+export type Calendar = { readonly step: "HOUR" | "DAY" | "WEEK" | "MONTH" } & Input<Omit<graph.Calendar, "step">>;
 
 /** The result of one mutation. `changed` is false if the edge was already in the requested state. */
 export type MutationResult = WithQuota<{ changed: boolean; previousLabel: string }>;
@@ -250,13 +257,30 @@ export class Api {
   }
 
   /** Returns the exact number of edges in a list. */
-  async countEdges(query: List & Query<graph.CountEdgesRequest, keyof List | "topLabels">): Promise<bigint> {
+  async countEdges(
+    query: List & Query<graph.CountEdgesRequest, keyof List | "topLabels" | "byPeriod">,
+  ): Promise<bigint> {
     return (await this.#read(graphRpc.countEdges, query)).count;
+  }
+
+  /**
+   * Returns the number of edges in each of up to 1,000 periods, oldest first, for example for a chart. The series ends
+   * with the current period at the latest.
+   *
+   * `window` needs a start. Without an end, it selects the periods that begin at or after its start, or else the
+   * current one. With an end, each bound that has passed must be the start of a period.
+   */
+  async countEdgesByPeriod(
+    query: List & Query<graph.CountEdgesRequest, keyof List | "topLabels" | "byPeriod">,
+    calendar: Calendar,
+  ): Promise<PeriodCount[]> {
+    const { periods } = await this.#read(graphRpc.countEdges, { ...query, byPeriod: { ...calendar } });
+    return periods.map(({ since, until, count }) => ({ since: toDate(since), until: toDate(until), count }));
   }
 
   /** Returns the exact counts of the `limit` most used labels in a list. `limit` is 1 to 100. */
   async topLabels(
-    query: List & Query<graph.CountEdgesRequest, keyof List | "topLabels" | "label">,
+    query: List & Query<graph.CountEdgesRequest, keyof List | "topLabels" | "label" | "byPeriod">,
     limit: number,
   ): Promise<LabelCounts> {
     if (!(limit >= 1)) throw invalid("limit", `must be 1 to 100, got ${limit}`);

@@ -36,6 +36,7 @@ export type {
   Intersection,
   Jobs,
   MemberCount,
+  PeriodCount,
   PeriodRange,
   QuotaStatus,
   Ranking,

@@ -25,6 +25,8 @@ export type Counter = With<Omit<counters.Counter, "range" | "periods">, { expire
 export type PeriodRange = { since: PreciseDate; until: PreciseDate; stepMs: number };
 /** The sum of a metric in the periods of `range`. */
 export type WindowSum = { value: bigint; range: PeriodRange };
+/** The number of edges whose time is at or after `since`, and before `until`, which may be in the future. */
+export type PeriodCount = With<graph.PeriodCount, { since: PreciseDate; until: PreciseDate }>;
 /** The number of edges of each type, and the sum of each metric. */
 export type Totals = graph.GetTotalsResponse;
 /** The top of a ranking. `since` is undefined if the ranking has no window. */

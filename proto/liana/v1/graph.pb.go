@@ -259,6 +259,63 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{3}
 }
 
+// The length of the periods of a calendar.
+type CalendarStep int32
+
+const (
+	// The server rejects it.
+	CalendarStep_CALENDAR_STEP_UNSPECIFIED CalendarStep = 0
+	CalendarStep_HOUR                      CalendarStep = 1
+	CalendarStep_DAY                       CalendarStep = 2
+	CalendarStep_WEEK                      CalendarStep = 3
+	CalendarStep_MONTH                     CalendarStep = 4
+)
+
+// Enum value maps for CalendarStep.
+var (
+	CalendarStep_name = map[int32]string{
+		0: "CALENDAR_STEP_UNSPECIFIED",
+		1: "HOUR",
+		2: "DAY",
+		3: "WEEK",
+		4: "MONTH",
+	}
+	CalendarStep_value = map[string]int32{
+		"CALENDAR_STEP_UNSPECIFIED": 0,
+		"HOUR":                      1,
+		"DAY":                       2,
+		"WEEK":                      3,
+		"MONTH":                     4,
+	}
+)
+
+func (x CalendarStep) Enum() *CalendarStep {
+	p := new(CalendarStep)
+	*p = x
+	return p
+}
+
+func (x CalendarStep) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CalendarStep) Descriptor() protoreflect.EnumDescriptor {
+	return file_liana_v1_graph_proto_enumTypes[4].Descriptor()
+}
+
+func (CalendarStep) Type() protoreflect.EnumType {
+	return &file_liana_v1_graph_proto_enumTypes[4]
+}
+
+func (x CalendarStep) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CalendarStep.Descriptor instead.
+func (CalendarStep) EnumDescriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{4}
+}
+
 type AddEdgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Edge  *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
@@ -1960,7 +2017,14 @@ type CountEdgesRequest struct {
 	// Selects only the edges that have this label.
 	Label string `protobuf:"bytes,7,opt,name=label,proto3" json:"label,omitempty"`
 	// Also return this many of the most used labels, up to 100. It cannot be combined with label.
-	TopLabels     uint32 `protobuf:"varint,8,opt,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
+	TopLabels uint32 `protobuf:"varint,8,opt,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
+	// Also return the count of each period of the window, up to 1,000. It cannot be combined with
+	// top_labels.
+	//
+	// The window needs a start. Without an end, it selects the periods that begin at or after its start,
+	// or else the current one. With an end, each bound that has passed must be the start of a period.
+	// The series ends with the current period at the latest.
+	ByPeriod      *Calendar `protobuf:"bytes,9,opt,name=by_period,json=byPeriod,proto3" json:"by_period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2051,20 +2115,167 @@ func (x *CountEdgesRequest) GetTopLabels() uint32 {
 	return 0
 }
 
+func (x *CountEdgesRequest) GetByPeriod() *Calendar {
+	if x != nil {
+		return x.ByPeriod
+	}
+	return nil
+}
+
+// Divides time into the hours, days, weeks or months of a time zone, which is UTC by default.
+type Calendar struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The length of a period. It is required.
+	Step CalendarStep `protobuf:"varint,1,opt,name=step,proto3,enum=liana.v1.CalendarStep" json:"step,omitempty"`
+	// The IANA name of a time zone, such as Europe/Berlin. Its days can have 23 or 25 hours.
+	TimeZone string `protobuf:"bytes,2,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	// A fixed time zone that is this many seconds east of UTC, in whole minutes from -64800 to 64800. It
+	// cannot be combined with time_zone.
+	UtcOffsetSeconds int32 `protobuf:"varint,3,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
+	// The first day of a week, from "monday", which is the default, to "sunday". It requires the step WEEK.
+	WeekStart     string `protobuf:"bytes,4,opt,name=week_start,json=weekStart,proto3" json:"week_start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Calendar) Reset() {
+	*x = Calendar{}
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Calendar) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Calendar) ProtoMessage() {}
+
+func (x *Calendar) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Calendar.ProtoReflect.Descriptor instead.
+func (*Calendar) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Calendar) GetStep() CalendarStep {
+	if x != nil {
+		return x.Step
+	}
+	return CalendarStep_CALENDAR_STEP_UNSPECIFIED
+}
+
+func (x *Calendar) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
+func (x *Calendar) GetUtcOffsetSeconds() int32 {
+	if x != nil {
+		return x.UtcOffsetSeconds
+	}
+	return 0
+}
+
+func (x *Calendar) GetWeekStart() string {
+	if x != nil {
+		return x.WeekStart
+	}
+	return ""
+}
+
+// The number of edges whose time is in one period. Times are in microseconds since the Unix epoch.
+type PeriodCount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The start of the period, which is inclusive.
+	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	// The end of the period, which is exclusive and may be in the future.
+	Until         int64  `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
+	Count         uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeriodCount) Reset() {
+	*x = PeriodCount{}
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeriodCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeriodCount) ProtoMessage() {}
+
+func (x *PeriodCount) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeriodCount.ProtoReflect.Descriptor instead.
+func (*PeriodCount) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *PeriodCount) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *PeriodCount) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+func (x *PeriodCount) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 type CountEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// With by_period, it is the sum of the periods.
+	Count uint64 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// Set if the request has top_labels.
-	Labels        *LabelCounts `protobuf:"bytes,3,opt,name=labels,proto3" json:"labels,omitempty"`
+	Labels *LabelCounts `protobuf:"bytes,3,opt,name=labels,proto3" json:"labels,omitempty"`
+	// The periods that by_period selects, oldest first. There is at least one.
+	Periods       []*PeriodCount `protobuf:"bytes,4,rep,name=periods,proto3" json:"periods,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CountEdgesResponse) Reset() {
 	*x = CountEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2287,7 @@ func (x *CountEdgesResponse) String() string {
 func (*CountEdgesResponse) ProtoMessage() {}
 
 func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2300,7 @@ func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesResponse.ProtoReflect.Descriptor instead.
 func (*CountEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CountEdgesResponse) GetCount() uint64 {
@@ -2113,6 +2324,13 @@ func (x *CountEdgesResponse) GetLabels() *LabelCounts {
 	return nil
 }
 
+func (x *CountEdgesResponse) GetPeriods() []*PeriodCount {
+	if x != nil {
+		return x.Periods
+	}
+	return nil
+}
+
 // Selects one of the edge lists of a vertex.
 type ListKind struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2129,7 +2347,7 @@ type ListKind struct {
 
 func (x *ListKind) Reset() {
 	*x = ListKind{}
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2141,7 +2359,7 @@ func (x *ListKind) String() string {
 func (*ListKind) ProtoMessage() {}
 
 func (x *ListKind) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,7 +2372,7 @@ func (x *ListKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKind.ProtoReflect.Descriptor instead.
 func (*ListKind) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListKind) GetType() string {
@@ -2198,7 +2416,7 @@ type BatchCountEdgesRequest struct {
 
 func (x *BatchCountEdgesRequest) Reset() {
 	*x = BatchCountEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2210,7 +2428,7 @@ func (x *BatchCountEdgesRequest) String() string {
 func (*BatchCountEdgesRequest) ProtoMessage() {}
 
 func (x *BatchCountEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2223,7 +2441,7 @@ func (x *BatchCountEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCountEdgesRequest.ProtoReflect.Descriptor instead.
 func (*BatchCountEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BatchCountEdgesRequest) GetVertices() *VertexBatch {
@@ -2266,7 +2484,7 @@ type BatchCountEdgesResponse struct {
 
 func (x *BatchCountEdgesResponse) Reset() {
 	*x = BatchCountEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2496,7 @@ func (x *BatchCountEdgesResponse) String() string {
 func (*BatchCountEdgesResponse) ProtoMessage() {}
 
 func (x *BatchCountEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2509,7 @@ func (x *BatchCountEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCountEdgesResponse.ProtoReflect.Descriptor instead.
 func (*BatchCountEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BatchCountEdgesResponse) GetCounts() []uint64 {
@@ -2347,7 +2565,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2577,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2372,7 +2590,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListEdgesRequest) GetVertex() *Vertex {
@@ -2501,7 +2719,7 @@ type Via struct {
 
 func (x *Via) Reset() {
 	*x = Via{}
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2731,7 @@ func (x *Via) String() string {
 func (*Via) ProtoMessage() {}
 
 func (x *Via) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2744,7 @@ func (x *Via) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Via.ProtoReflect.Descriptor instead.
 func (*Via) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Via) GetType() string {
@@ -2588,7 +2806,7 @@ type ListEdgesResponse struct {
 
 func (x *ListEdgesResponse) Reset() {
 	*x = ListEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2600,7 +2818,7 @@ func (x *ListEdgesResponse) String() string {
 func (*ListEdgesResponse) ProtoMessage() {}
 
 func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2613,7 +2831,7 @@ func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ListEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListEdgesResponse) GetEdges() []*Edge {
@@ -2682,7 +2900,7 @@ type PackedEdges struct {
 
 func (x *PackedEdges) Reset() {
 	*x = PackedEdges{}
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2694,7 +2912,7 @@ func (x *PackedEdges) String() string {
 func (*PackedEdges) ProtoMessage() {}
 
 func (x *PackedEdges) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2707,7 +2925,7 @@ func (x *PackedEdges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedEdges.ProtoReflect.Descriptor instead.
 func (*PackedEdges) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PackedEdges) GetType() string {
@@ -2819,7 +3037,7 @@ type GetVerticesRequest struct {
 
 func (x *GetVerticesRequest) Reset() {
 	*x = GetVerticesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2831,7 +3049,7 @@ func (x *GetVerticesRequest) String() string {
 func (*GetVerticesRequest) ProtoMessage() {}
 
 func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2844,7 +3062,7 @@ func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesRequest.ProtoReflect.Descriptor instead.
 func (*GetVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetVerticesRequest) GetVertices() *VertexBatch {
@@ -2940,7 +3158,7 @@ type MetricWindow struct {
 
 func (x *MetricWindow) Reset() {
 	*x = MetricWindow{}
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3170,7 @@ func (x *MetricWindow) String() string {
 func (*MetricWindow) ProtoMessage() {}
 
 func (x *MetricWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3183,7 @@ func (x *MetricWindow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricWindow.ProtoReflect.Descriptor instead.
 func (*MetricWindow) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MetricWindow) GetMetric() string {
@@ -2994,7 +3212,7 @@ type ListTop struct {
 
 func (x *ListTop) Reset() {
 	*x = ListTop{}
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3224,7 @@ func (x *ListTop) String() string {
 func (*ListTop) ProtoMessage() {}
 
 func (x *ListTop) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3237,7 @@ func (x *ListTop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTop.ProtoReflect.Descriptor instead.
 func (*ListTop) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListTop) GetList() *ListKind {
@@ -3071,7 +3289,7 @@ type GetVerticesResponse struct {
 
 func (x *GetVerticesResponse) Reset() {
 	*x = GetVerticesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3301,7 @@ func (x *GetVerticesResponse) String() string {
 func (*GetVerticesResponse) ProtoMessage() {}
 
 func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3314,7 @@ func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
 func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetVerticesResponse) GetCounts() []*ValueColumn {
@@ -3167,7 +3385,7 @@ type WindowColumn struct {
 
 func (x *WindowColumn) Reset() {
 	*x = WindowColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3397,7 @@ func (x *WindowColumn) String() string {
 func (*WindowColumn) ProtoMessage() {}
 
 func (x *WindowColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3410,7 @@ func (x *WindowColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WindowColumn.ProtoReflect.Descriptor instead.
 func (*WindowColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WindowColumn) GetValues() []int64 {
@@ -3220,7 +3438,7 @@ type ValueColumn struct {
 
 func (x *ValueColumn) Reset() {
 	*x = ValueColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3450,7 @@ func (x *ValueColumn) String() string {
 func (*ValueColumn) ProtoMessage() {}
 
 func (x *ValueColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3463,7 @@ func (x *ValueColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueColumn.ProtoReflect.Descriptor instead.
 func (*ValueColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ValueColumn) GetValues() []int64 {
@@ -3276,7 +3494,7 @@ type LabelsColumn struct {
 
 func (x *LabelsColumn) Reset() {
 	*x = LabelsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3506,7 @@ func (x *LabelsColumn) String() string {
 func (*LabelsColumn) ProtoMessage() {}
 
 func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +3519,7 @@ func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelsColumn.ProtoReflect.Descriptor instead.
 func (*LabelsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LabelsColumn) GetLabels() []string {
@@ -3350,7 +3568,7 @@ type NeighborsColumn struct {
 
 func (x *NeighborsColumn) Reset() {
 	*x = NeighborsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3580,7 @@ func (x *NeighborsColumn) String() string {
 func (*NeighborsColumn) ProtoMessage() {}
 
 func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3593,7 @@ func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeighborsColumn.ProtoReflect.Descriptor instead.
 func (*NeighborsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NeighborsColumn) GetValues() []*Neighbors {
@@ -3395,7 +3613,7 @@ type Neighbors struct {
 
 func (x *Neighbors) Reset() {
 	*x = Neighbors{}
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3625,7 @@ func (x *Neighbors) String() string {
 func (*Neighbors) ProtoMessage() {}
 
 func (x *Neighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3638,7 @@ func (x *Neighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Neighbors.ProtoReflect.Descriptor instead.
 func (*Neighbors) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Neighbors) GetVertices() []*Vertex {
@@ -3444,7 +3662,7 @@ type ViewerEdgeColumn struct {
 
 func (x *ViewerEdgeColumn) Reset() {
 	*x = ViewerEdgeColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3674,7 @@ func (x *ViewerEdgeColumn) String() string {
 func (*ViewerEdgeColumn) ProtoMessage() {}
 
 func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3687,7 @@ func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewerEdgeColumn.ProtoReflect.Descriptor instead.
 func (*ViewerEdgeColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ViewerEdgeColumn) GetExists() []bool {
@@ -3501,7 +3719,7 @@ type EdgeDetails struct {
 
 func (x *EdgeDetails) Reset() {
 	*x = EdgeDetails{}
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3513,7 +3731,7 @@ func (x *EdgeDetails) String() string {
 func (*EdgeDetails) ProtoMessage() {}
 
 func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3526,7 +3744,7 @@ func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDetails.ProtoReflect.Descriptor instead.
 func (*EdgeDetails) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *EdgeDetails) GetTime() int64 {
@@ -3569,7 +3787,7 @@ type GetRankingRequest struct {
 
 func (x *GetRankingRequest) Reset() {
 	*x = GetRankingRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3581,7 +3799,7 @@ func (x *GetRankingRequest) String() string {
 func (*GetRankingRequest) ProtoMessage() {}
 
 func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3594,7 +3812,7 @@ func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingRequest.ProtoReflect.Descriptor instead.
 func (*GetRankingRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetRankingRequest) GetName() string {
@@ -3626,7 +3844,7 @@ type GetRankingResponse struct {
 
 func (x *GetRankingResponse) Reset() {
 	*x = GetRankingResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	mi := &file_liana_v1_graph_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3638,7 +3856,7 @@ func (x *GetRankingResponse) String() string {
 func (*GetRankingResponse) ProtoMessage() {}
 
 func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	mi := &file_liana_v1_graph_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3651,7 +3869,7 @@ func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingResponse.ProtoReflect.Descriptor instead.
 func (*GetRankingResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{38}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetRankingResponse) GetEntries() []*RankedVertex {
@@ -3679,7 +3897,7 @@ type RankedVertex struct {
 
 func (x *RankedVertex) Reset() {
 	*x = RankedVertex{}
-	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	mi := &file_liana_v1_graph_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3691,7 +3909,7 @@ func (x *RankedVertex) String() string {
 func (*RankedVertex) ProtoMessage() {}
 
 func (x *RankedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	mi := &file_liana_v1_graph_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +3922,7 @@ func (x *RankedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankedVertex.ProtoReflect.Descriptor instead.
 func (*RankedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{39}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RankedVertex) GetVertex() *Vertex {
@@ -3729,7 +3947,7 @@ type GetTotalsRequest struct {
 
 func (x *GetTotalsRequest) Reset() {
 	*x = GetTotalsRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[40]
+	mi := &file_liana_v1_graph_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3741,7 +3959,7 @@ func (x *GetTotalsRequest) String() string {
 func (*GetTotalsRequest) ProtoMessage() {}
 
 func (x *GetTotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[40]
+	mi := &file_liana_v1_graph_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3754,7 +3972,7 @@ func (x *GetTotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTotalsRequest.ProtoReflect.Descriptor instead.
 func (*GetTotalsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{40}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{42}
 }
 
 type GetTotalsResponse struct {
@@ -3771,7 +3989,7 @@ type GetTotalsResponse struct {
 
 func (x *GetTotalsResponse) Reset() {
 	*x = GetTotalsResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[41]
+	mi := &file_liana_v1_graph_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3783,7 +4001,7 @@ func (x *GetTotalsResponse) String() string {
 func (*GetTotalsResponse) ProtoMessage() {}
 
 func (x *GetTotalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[41]
+	mi := &file_liana_v1_graph_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3796,7 +4014,7 @@ func (x *GetTotalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTotalsResponse.ProtoReflect.Descriptor instead.
 func (*GetTotalsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{41}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetTotalsResponse) GetEdges() []*EdgeTotal {
@@ -3834,7 +4052,7 @@ type EdgeTotal struct {
 
 func (x *EdgeTotal) Reset() {
 	*x = EdgeTotal{}
-	mi := &file_liana_v1_graph_proto_msgTypes[42]
+	mi := &file_liana_v1_graph_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +4064,7 @@ func (x *EdgeTotal) String() string {
 func (*EdgeTotal) ProtoMessage() {}
 
 func (x *EdgeTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[42]
+	mi := &file_liana_v1_graph_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +4077,7 @@ func (x *EdgeTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeTotal.ProtoReflect.Descriptor instead.
 func (*EdgeTotal) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{42}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *EdgeTotal) GetType() string {
@@ -3895,7 +4113,7 @@ type MetricTotal struct {
 
 func (x *MetricTotal) Reset() {
 	*x = MetricTotal{}
-	mi := &file_liana_v1_graph_proto_msgTypes[43]
+	mi := &file_liana_v1_graph_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +4125,7 @@ func (x *MetricTotal) String() string {
 func (*MetricTotal) ProtoMessage() {}
 
 func (x *MetricTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[43]
+	mi := &file_liana_v1_graph_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3920,7 +4138,7 @@ func (x *MetricTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricTotal.ProtoReflect.Descriptor instead.
 func (*MetricTotal) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{43}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MetricTotal) GetVertexType() string {
@@ -4119,7 +4337,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"K\n" +
 	"\x0fGetEdgeResponse\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xc1\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xf2\x02\n" +
 	"\x11CountEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -4129,11 +4347,23 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\rneighbor_type\x18\x06 \x01(\tR\fneighborType\x12\x14\n" +
 	"\x05label\x18\a \x01(\tR\x05label\x12\x1d\n" +
 	"\n" +
-	"top_labels\x18\b \x01(\rR\ttopLabels\"o\n" +
+	"top_labels\x18\b \x01(\rR\ttopLabels\x12/\n" +
+	"\tby_period\x18\t \x01(\v2\x12.liana.v1.CalendarR\bbyPeriod\"\xa0\x01\n" +
+	"\bCalendar\x12*\n" +
+	"\x04step\x18\x01 \x01(\x0e2\x16.liana.v1.CalendarStepR\x04step\x12\x1b\n" +
+	"\ttime_zone\x18\x02 \x01(\tR\btimeZone\x12,\n" +
+	"\x12utc_offset_seconds\x18\x03 \x01(\x05R\x10utcOffsetSeconds\x12\x1d\n" +
+	"\n" +
+	"week_start\x18\x04 \x01(\tR\tweekStart\"O\n" +
+	"\vPeriodCount\x12\x14\n" +
+	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\"\xa0\x01\n" +
 	"\x12CountEdgesResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12-\n" +
-	"\x06labels\x18\x03 \x01(\v2\x15.liana.v1.LabelCountsR\x06labels\"\x8c\x01\n" +
+	"\x06labels\x18\x03 \x01(\v2\x15.liana.v1.LabelCountsR\x06labels\x12/\n" +
+	"\aperiods\x18\x04 \x03(\v2\x15.liana.v1.PeriodCountR\aperiods\"\x8c\x01\n" +
 	"\bListKind\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
@@ -4306,7 +4536,13 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\x9a\x17\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x05*U\n" +
+	"\fCalendarStep\x12\x1d\n" +
+	"\x19CALENDAR_STEP_UNSPECIFIED\x10\x00\x12\b\n" +
+	"\x04HOUR\x10\x01\x12\a\n" +
+	"\x03DAY\x10\x02\x12\b\n" +
+	"\x04WEEK\x10\x03\x12\t\n" +
+	"\x05MONTH\x10\x042\x9a\x17\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\xb1\x01\n" +
 	"\n" +
@@ -4355,238 +4591,244 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 	return file_liana_v1_graph_proto_rawDescData
 }
 
-var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(EdgeField)(0),                  // 1: liana.v1.EdgeField
 	(MutationOp)(0),                 // 2: liana.v1.MutationOp
 	(Outcome)(0),                    // 3: liana.v1.Outcome
-	(*AddEdgeRequest)(nil),          // 4: liana.v1.AddEdgeRequest
-	(*AddEdgeResponse)(nil),         // 5: liana.v1.AddEdgeResponse
-	(*DeleteEdgeRequest)(nil),       // 6: liana.v1.DeleteEdgeRequest
-	(*DeleteEdgeResponse)(nil),      // 7: liana.v1.DeleteEdgeResponse
-	(*UpdateEdgeRequest)(nil),       // 8: liana.v1.UpdateEdgeRequest
-	(*UpdateEdgeResponse)(nil),      // 9: liana.v1.UpdateEdgeResponse
-	(*ToggleEdgeRequest)(nil),       // 10: liana.v1.ToggleEdgeRequest
-	(*ToggleEdgeResponse)(nil),      // 11: liana.v1.ToggleEdgeResponse
-	(*Mutation)(nil),                // 12: liana.v1.Mutation
-	(*MutateEdgesRequest)(nil),      // 13: liana.v1.MutateEdgesRequest
-	(*MutateEdgesResponse)(nil),     // 14: liana.v1.MutateEdgesResponse
-	(*HasEdgeRequest)(nil),          // 15: liana.v1.HasEdgeRequest
-	(*HasEdgeResponse)(nil),         // 16: liana.v1.HasEdgeResponse
-	(*HasEdgesRequest)(nil),         // 17: liana.v1.HasEdgesRequest
-	(*HasEdgesResponse)(nil),        // 18: liana.v1.HasEdgesResponse
-	(*GetEdgeRequest)(nil),          // 19: liana.v1.GetEdgeRequest
-	(*GetEdgeResponse)(nil),         // 20: liana.v1.GetEdgeResponse
-	(*CountEdgesRequest)(nil),       // 21: liana.v1.CountEdgesRequest
-	(*CountEdgesResponse)(nil),      // 22: liana.v1.CountEdgesResponse
-	(*ListKind)(nil),                // 23: liana.v1.ListKind
-	(*BatchCountEdgesRequest)(nil),  // 24: liana.v1.BatchCountEdgesRequest
-	(*BatchCountEdgesResponse)(nil), // 25: liana.v1.BatchCountEdgesResponse
-	(*ListEdgesRequest)(nil),        // 26: liana.v1.ListEdgesRequest
-	(*Via)(nil),                     // 27: liana.v1.Via
-	(*ListEdgesResponse)(nil),       // 28: liana.v1.ListEdgesResponse
-	(*PackedEdges)(nil),             // 29: liana.v1.PackedEdges
-	(*GetVerticesRequest)(nil),      // 30: liana.v1.GetVerticesRequest
-	(*MetricWindow)(nil),            // 31: liana.v1.MetricWindow
-	(*ListTop)(nil),                 // 32: liana.v1.ListTop
-	(*GetVerticesResponse)(nil),     // 33: liana.v1.GetVerticesResponse
-	(*WindowColumn)(nil),            // 34: liana.v1.WindowColumn
-	(*ValueColumn)(nil),             // 35: liana.v1.ValueColumn
-	(*LabelsColumn)(nil),            // 36: liana.v1.LabelsColumn
-	(*NeighborsColumn)(nil),         // 37: liana.v1.NeighborsColumn
-	(*Neighbors)(nil),               // 38: liana.v1.Neighbors
-	(*ViewerEdgeColumn)(nil),        // 39: liana.v1.ViewerEdgeColumn
-	(*EdgeDetails)(nil),             // 40: liana.v1.EdgeDetails
-	(*GetRankingRequest)(nil),       // 41: liana.v1.GetRankingRequest
-	(*GetRankingResponse)(nil),      // 42: liana.v1.GetRankingResponse
-	(*RankedVertex)(nil),            // 43: liana.v1.RankedVertex
-	(*GetTotalsRequest)(nil),        // 44: liana.v1.GetTotalsRequest
-	(*GetTotalsResponse)(nil),       // 45: liana.v1.GetTotalsResponse
-	(*EdgeTotal)(nil),               // 46: liana.v1.EdgeTotal
-	(*MetricTotal)(nil),             // 47: liana.v1.MetricTotal
-	nil,                             // 48: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 49: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	nil,                             // 50: liana.v1.MutateEdgesResponse.QuotasEntry
-	nil,                             // 51: liana.v1.EdgeDetails.PropertiesEntry
-	(*Edge)(nil),                    // 52: liana.v1.Edge
-	(*Quota)(nil),                   // 53: liana.v1.Quota
-	(*WriterCall)(nil),              // 54: liana.v1.WriterCall
-	(*Condition)(nil),               // 55: liana.v1.Condition
-	(*WriteHint)(nil),               // 56: liana.v1.WriteHint
-	(*QuotaStatus)(nil),             // 57: liana.v1.QuotaStatus
-	(*Vertex)(nil),                  // 58: liana.v1.Vertex
-	(Cause)(0),                      // 59: liana.v1.Cause
-	(*ItemError)(nil),               // 60: liana.v1.ItemError
-	(*Consistency)(nil),             // 61: liana.v1.Consistency
-	(Direction)(0),                  // 62: liana.v1.Direction
-	(*Window)(nil),                  // 63: liana.v1.Window
-	(*LabelCounts)(nil),             // 64: liana.v1.LabelCounts
-	(*VertexBatch)(nil),             // 65: liana.v1.VertexBatch
-	(Order)(0),                      // 66: liana.v1.Order
-	(*PeriodRange)(nil),             // 67: liana.v1.PeriodRange
-	(*DeleteVertexRequest)(nil),     // 68: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 69: liana.v1.HideVertexRequest
-	(*UnhideVertexRequest)(nil),     // 70: liana.v1.UnhideVertexRequest
-	(*ClearEdgesRequest)(nil),       // 71: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil),     // 72: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 73: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 74: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 75: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 76: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 77: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 78: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 79: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 80: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 81: liana.v1.IntersectManyResponse
+	(CalendarStep)(0),               // 4: liana.v1.CalendarStep
+	(*AddEdgeRequest)(nil),          // 5: liana.v1.AddEdgeRequest
+	(*AddEdgeResponse)(nil),         // 6: liana.v1.AddEdgeResponse
+	(*DeleteEdgeRequest)(nil),       // 7: liana.v1.DeleteEdgeRequest
+	(*DeleteEdgeResponse)(nil),      // 8: liana.v1.DeleteEdgeResponse
+	(*UpdateEdgeRequest)(nil),       // 9: liana.v1.UpdateEdgeRequest
+	(*UpdateEdgeResponse)(nil),      // 10: liana.v1.UpdateEdgeResponse
+	(*ToggleEdgeRequest)(nil),       // 11: liana.v1.ToggleEdgeRequest
+	(*ToggleEdgeResponse)(nil),      // 12: liana.v1.ToggleEdgeResponse
+	(*Mutation)(nil),                // 13: liana.v1.Mutation
+	(*MutateEdgesRequest)(nil),      // 14: liana.v1.MutateEdgesRequest
+	(*MutateEdgesResponse)(nil),     // 15: liana.v1.MutateEdgesResponse
+	(*HasEdgeRequest)(nil),          // 16: liana.v1.HasEdgeRequest
+	(*HasEdgeResponse)(nil),         // 17: liana.v1.HasEdgeResponse
+	(*HasEdgesRequest)(nil),         // 18: liana.v1.HasEdgesRequest
+	(*HasEdgesResponse)(nil),        // 19: liana.v1.HasEdgesResponse
+	(*GetEdgeRequest)(nil),          // 20: liana.v1.GetEdgeRequest
+	(*GetEdgeResponse)(nil),         // 21: liana.v1.GetEdgeResponse
+	(*CountEdgesRequest)(nil),       // 22: liana.v1.CountEdgesRequest
+	(*Calendar)(nil),                // 23: liana.v1.Calendar
+	(*PeriodCount)(nil),             // 24: liana.v1.PeriodCount
+	(*CountEdgesResponse)(nil),      // 25: liana.v1.CountEdgesResponse
+	(*ListKind)(nil),                // 26: liana.v1.ListKind
+	(*BatchCountEdgesRequest)(nil),  // 27: liana.v1.BatchCountEdgesRequest
+	(*BatchCountEdgesResponse)(nil), // 28: liana.v1.BatchCountEdgesResponse
+	(*ListEdgesRequest)(nil),        // 29: liana.v1.ListEdgesRequest
+	(*Via)(nil),                     // 30: liana.v1.Via
+	(*ListEdgesResponse)(nil),       // 31: liana.v1.ListEdgesResponse
+	(*PackedEdges)(nil),             // 32: liana.v1.PackedEdges
+	(*GetVerticesRequest)(nil),      // 33: liana.v1.GetVerticesRequest
+	(*MetricWindow)(nil),            // 34: liana.v1.MetricWindow
+	(*ListTop)(nil),                 // 35: liana.v1.ListTop
+	(*GetVerticesResponse)(nil),     // 36: liana.v1.GetVerticesResponse
+	(*WindowColumn)(nil),            // 37: liana.v1.WindowColumn
+	(*ValueColumn)(nil),             // 38: liana.v1.ValueColumn
+	(*LabelsColumn)(nil),            // 39: liana.v1.LabelsColumn
+	(*NeighborsColumn)(nil),         // 40: liana.v1.NeighborsColumn
+	(*Neighbors)(nil),               // 41: liana.v1.Neighbors
+	(*ViewerEdgeColumn)(nil),        // 42: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 43: liana.v1.EdgeDetails
+	(*GetRankingRequest)(nil),       // 44: liana.v1.GetRankingRequest
+	(*GetRankingResponse)(nil),      // 45: liana.v1.GetRankingResponse
+	(*RankedVertex)(nil),            // 46: liana.v1.RankedVertex
+	(*GetTotalsRequest)(nil),        // 47: liana.v1.GetTotalsRequest
+	(*GetTotalsResponse)(nil),       // 48: liana.v1.GetTotalsResponse
+	(*EdgeTotal)(nil),               // 49: liana.v1.EdgeTotal
+	(*MetricTotal)(nil),             // 50: liana.v1.MetricTotal
+	nil,                             // 51: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 52: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	nil,                             // 53: liana.v1.MutateEdgesResponse.QuotasEntry
+	nil,                             // 54: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 55: liana.v1.Edge
+	(*Quota)(nil),                   // 56: liana.v1.Quota
+	(*WriterCall)(nil),              // 57: liana.v1.WriterCall
+	(*Condition)(nil),               // 58: liana.v1.Condition
+	(*WriteHint)(nil),               // 59: liana.v1.WriteHint
+	(*QuotaStatus)(nil),             // 60: liana.v1.QuotaStatus
+	(*Vertex)(nil),                  // 61: liana.v1.Vertex
+	(Cause)(0),                      // 62: liana.v1.Cause
+	(*ItemError)(nil),               // 63: liana.v1.ItemError
+	(*Consistency)(nil),             // 64: liana.v1.Consistency
+	(Direction)(0),                  // 65: liana.v1.Direction
+	(*Window)(nil),                  // 66: liana.v1.Window
+	(*LabelCounts)(nil),             // 67: liana.v1.LabelCounts
+	(*VertexBatch)(nil),             // 68: liana.v1.VertexBatch
+	(Order)(0),                      // 69: liana.v1.Order
+	(*PeriodRange)(nil),             // 70: liana.v1.PeriodRange
+	(*DeleteVertexRequest)(nil),     // 71: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 72: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil),     // 73: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),       // 74: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),     // 75: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 76: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 77: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 78: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 79: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 80: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 81: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 82: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 83: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 84: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	52,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	55,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	53,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	54,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	55,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
-	56,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	57,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
-	58,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	58,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	56,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	57,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	58,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
+	59,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	60,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	61,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	61,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
 	0,   // 9: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	54,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	55,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
-	56,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	52,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	57,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	58,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
+	59,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	55,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 14: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	54,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	55,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
+	57,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	58,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
 	1,   // 17: liana.v1.UpdateEdgeRequest.update_mask:type_name -> liana.v1.EdgeField
-	56,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	52,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	59,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	55,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 20: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	53,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	54,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	55,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
-	56,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	57,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	56,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	57,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	58,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
+	59,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	60,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
 	2,   // 26: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	48,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	53,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	55,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
+	51,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	56,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	58,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
 	1,   // 30: liana.v1.Mutation.update_mask:type_name -> liana.v1.EdgeField
-	12,  // 31: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
+	13,  // 31: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,   // 32: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	54,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	59,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
+	57,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	62,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
 	3,   // 35: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	60,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.ItemError
-	56,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	49,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	50,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
-	58,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	58,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	61,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	61,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	40,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.EdgeDetails
-	58,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	58,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	61,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	52,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	58,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	62,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	63,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	61,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	64,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
-	62,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	65,  // 55: liana.v1.BatchCountEdgesRequest.vertices:type_name -> liana.v1.VertexBatch
-	23,  // 56: liana.v1.BatchCountEdgesRequest.lists:type_name -> liana.v1.ListKind
-	63,  // 57: liana.v1.BatchCountEdgesRequest.window:type_name -> liana.v1.Window
-	61,  // 58: liana.v1.BatchCountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	58,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	62,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	66,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	63,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	61,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	27,  // 64: liana.v1.ListEdgesRequest.via:type_name -> liana.v1.Via
-	62,  // 65: liana.v1.Via.direction:type_name -> liana.v1.Direction
-	52,  // 66: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	29,  // 67: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	65,  // 68: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	23,  // 69: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	58,  // 70: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	61,  // 71: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	32,  // 72: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	32,  // 73: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	31,  // 74: liana.v1.GetVerticesRequest.metric_windows:type_name -> liana.v1.MetricWindow
-	63,  // 75: liana.v1.MetricWindow.window:type_name -> liana.v1.Window
-	23,  // 76: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	35,  // 77: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	35,  // 78: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	39,  // 79: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	36,  // 80: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	37,  // 81: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	34,  // 82: liana.v1.GetVerticesResponse.metric_windows:type_name -> liana.v1.WindowColumn
-	67,  // 83: liana.v1.WindowColumn.range:type_name -> liana.v1.PeriodRange
-	38,  // 84: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	58,  // 85: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	40,  // 86: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	51,  // 87: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	43,  // 88: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	58,  // 89: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	46,  // 90: liana.v1.GetTotalsResponse.edges:type_name -> liana.v1.EdgeTotal
-	47,  // 91: liana.v1.GetTotalsResponse.metrics:type_name -> liana.v1.MetricTotal
-	47,  // 92: liana.v1.GetTotalsResponse.overflowed:type_name -> liana.v1.MetricTotal
-	57,  // 93: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
-	4,   // 94: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	6,   // 95: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	8,   // 96: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	10,  // 97: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13,  // 98: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	19,  // 99: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	15,  // 100: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	17,  // 101: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	26,  // 102: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	21,  // 103: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	24,  // 104: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
-	30,  // 105: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	41,  // 106: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	44,  // 107: liana.v1.Graph.GetTotals:input_type -> liana.v1.GetTotalsRequest
-	68,  // 108: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	69,  // 109: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	70,  // 110: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	71,  // 111: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	72,  // 112: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	73,  // 113: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	74,  // 114: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	75,  // 115: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	76,  // 116: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	5,   // 117: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	7,   // 118: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	9,   // 119: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	11,  // 120: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14,  // 121: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	20,  // 122: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	16,  // 123: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	18,  // 124: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	28,  // 125: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	22,  // 126: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	25,  // 127: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
-	33,  // 128: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	42,  // 129: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	45,  // 130: liana.v1.Graph.GetTotals:output_type -> liana.v1.GetTotalsResponse
-	77,  // 131: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	77,  // 132: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	77,  // 133: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	77,  // 134: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	77,  // 135: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	78,  // 136: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	79,  // 137: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	80,  // 138: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	81,  // 139: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	117, // [117:140] is the sub-list for method output_type
-	94,  // [94:117] is the sub-list for method input_type
-	94,  // [94:94] is the sub-list for extension type_name
-	94,  // [94:94] is the sub-list for extension extendee
-	0,   // [0:94] is the sub-list for field type_name
+	63,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.ItemError
+	59,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	52,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	53,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
+	61,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	61,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	64,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	64,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	43,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.EdgeDetails
+	61,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	61,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	64,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	55,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	61,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	65,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	66,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	64,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	23,  // 53: liana.v1.CountEdgesRequest.by_period:type_name -> liana.v1.Calendar
+	4,   // 54: liana.v1.Calendar.step:type_name -> liana.v1.CalendarStep
+	67,  // 55: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	24,  // 56: liana.v1.CountEdgesResponse.periods:type_name -> liana.v1.PeriodCount
+	65,  // 57: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	68,  // 58: liana.v1.BatchCountEdgesRequest.vertices:type_name -> liana.v1.VertexBatch
+	26,  // 59: liana.v1.BatchCountEdgesRequest.lists:type_name -> liana.v1.ListKind
+	66,  // 60: liana.v1.BatchCountEdgesRequest.window:type_name -> liana.v1.Window
+	64,  // 61: liana.v1.BatchCountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	61,  // 62: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	65,  // 63: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	69,  // 64: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	66,  // 65: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	64,  // 66: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	30,  // 67: liana.v1.ListEdgesRequest.via:type_name -> liana.v1.Via
+	65,  // 68: liana.v1.Via.direction:type_name -> liana.v1.Direction
+	55,  // 69: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	32,  // 70: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	68,  // 71: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	26,  // 72: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	61,  // 73: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	64,  // 74: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	35,  // 75: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	35,  // 76: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	34,  // 77: liana.v1.GetVerticesRequest.metric_windows:type_name -> liana.v1.MetricWindow
+	66,  // 78: liana.v1.MetricWindow.window:type_name -> liana.v1.Window
+	26,  // 79: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	38,  // 80: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	38,  // 81: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	42,  // 82: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	39,  // 83: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	40,  // 84: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	37,  // 85: liana.v1.GetVerticesResponse.metric_windows:type_name -> liana.v1.WindowColumn
+	70,  // 86: liana.v1.WindowColumn.range:type_name -> liana.v1.PeriodRange
+	41,  // 87: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	61,  // 88: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	43,  // 89: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	54,  // 90: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	46,  // 91: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	61,  // 92: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	49,  // 93: liana.v1.GetTotalsResponse.edges:type_name -> liana.v1.EdgeTotal
+	50,  // 94: liana.v1.GetTotalsResponse.metrics:type_name -> liana.v1.MetricTotal
+	50,  // 95: liana.v1.GetTotalsResponse.overflowed:type_name -> liana.v1.MetricTotal
+	60,  // 96: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	5,   // 97: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	7,   // 98: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	9,   // 99: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	11,  // 100: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	14,  // 101: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	20,  // 102: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	16,  // 103: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	18,  // 104: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	29,  // 105: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	22,  // 106: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	27,  // 107: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
+	33,  // 108: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	44,  // 109: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	47,  // 110: liana.v1.Graph.GetTotals:input_type -> liana.v1.GetTotalsRequest
+	71,  // 111: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	72,  // 112: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	73,  // 113: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	74,  // 114: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	75,  // 115: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	76,  // 116: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	77,  // 117: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	78,  // 118: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	79,  // 119: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	6,   // 120: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	8,   // 121: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	10,  // 122: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	12,  // 123: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	15,  // 124: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	21,  // 125: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	17,  // 126: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	19,  // 127: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	31,  // 128: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	25,  // 129: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	28,  // 130: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
+	36,  // 131: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	45,  // 132: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	48,  // 133: liana.v1.Graph.GetTotals:output_type -> liana.v1.GetTotalsResponse
+	80,  // 134: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	80,  // 135: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	80,  // 136: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	80,  // 137: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	80,  // 138: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	81,  // 139: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	82,  // 140: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	83,  // 141: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	84,  // 142: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	120, // [120:143] is the sub-list for method output_type
+	97,  // [97:120] is the sub-list for method input_type
+	97,  // [97:97] is the sub-list for extension type_name
+	97,  // [97:97] is the sub-list for extension extendee
+	0,   // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -4603,14 +4845,14 @@ func file_liana_v1_graph_proto_init() {
 	file_liana_v1_graph_proto_msgTypes[3].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[5].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[7].OneofWrappers = []any{}
-	file_liana_v1_graph_proto_msgTypes[24].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[26].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   48,
+			NumEnums:      5,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

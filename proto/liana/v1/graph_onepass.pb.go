@@ -1320,6 +1320,9 @@ func (x *CountEdgesRequest) AppendWire(b []byte) (_ []byte, ok bool) {
 	if uint64(x.TopLabels) != 0 {
 		b = onepass.AppendVarint(b, 64, uint64(x.TopLabels))
 	}
+	if x.ByPeriod != nil {
+		b = onepass.AppendMessage(b, 74, x.ByPeriod, &ok)
+	}
 	return b, ok
 }
 
@@ -1362,6 +1365,104 @@ func (x *CountEdgesRequest) MergeWire(d *onepass.Decoder, b []byte) {
 			x.Label = d.String(data)
 		case 64:
 			x.TopLabels = uint32(number)
+		case 74:
+			if x.ByPeriod == nil {
+				x.ByPeriod = new(Calendar)
+			}
+			x.ByPeriod.MergeWire(d, data)
+		default:
+			d.Failed = true
+		}
+	}
+}
+
+// AppendWire implements onepass.Message.
+func (x *Calendar) AppendWire(b []byte) (_ []byte, ok bool) {
+	if x == nil {
+		return b, true
+	}
+	ok = len(x.unknownFields) == 0
+	if uint64(x.Step) != 0 {
+		b = onepass.AppendVarint(b, 8, uint64(x.Step))
+	}
+	if len(x.TimeZone) > 0 {
+		b = onepass.AppendString(b, 18, x.TimeZone, &ok)
+	}
+	if uint64(x.UtcOffsetSeconds) != 0 {
+		b = onepass.AppendVarint(b, 24, uint64(x.UtcOffsetSeconds))
+	}
+	if len(x.WeekStart) > 0 {
+		b = onepass.AppendString(b, 34, x.WeekStart, &ok)
+	}
+	return b, ok
+}
+
+// UnmarshalWire implements onepass.Message.
+func (x *Calendar) UnmarshalWire(b []byte) (ok bool) {
+	x.Reset()
+	var d onepass.Decoder
+	x.MergeWire(&d, b[:len(b):len(b)])
+	return !d.Failed
+}
+
+// MergeWire is for generated code. It adds the fields in b to x.
+func (x *Calendar) MergeWire(d *onepass.Decoder, b []byte) {
+	for len(b) > 0 && !d.Failed {
+		tag, number, data, rest := onepass.Cut(b)
+		_, _, b = number, data, rest
+		switch tag {
+		case 8:
+			x.Step = CalendarStep(number)
+		case 18:
+			x.TimeZone = d.String(data)
+		case 24:
+			x.UtcOffsetSeconds = int32(number)
+		case 34:
+			x.WeekStart = d.String(data)
+		default:
+			d.Failed = true
+		}
+	}
+}
+
+// AppendWire implements onepass.Message.
+func (x *PeriodCount) AppendWire(b []byte) (_ []byte, ok bool) {
+	if x == nil {
+		return b, true
+	}
+	ok = len(x.unknownFields) == 0
+	if uint64(x.Since) != 0 {
+		b = onepass.AppendVarint(b, 8, uint64(x.Since))
+	}
+	if uint64(x.Until) != 0 {
+		b = onepass.AppendVarint(b, 16, uint64(x.Until))
+	}
+	if uint64(x.Count) != 0 {
+		b = onepass.AppendVarint(b, 24, uint64(x.Count))
+	}
+	return b, ok
+}
+
+// UnmarshalWire implements onepass.Message.
+func (x *PeriodCount) UnmarshalWire(b []byte) (ok bool) {
+	x.Reset()
+	var d onepass.Decoder
+	x.MergeWire(&d, b[:len(b):len(b)])
+	return !d.Failed
+}
+
+// MergeWire is for generated code. It adds the fields in b to x.
+func (x *PeriodCount) MergeWire(d *onepass.Decoder, b []byte) {
+	for len(b) > 0 && !d.Failed {
+		tag, number, data, rest := onepass.Cut(b)
+		_, _, b = number, data, rest
+		switch tag {
+		case 8:
+			x.Since = int64(number)
+		case 16:
+			x.Until = int64(number)
+		case 24:
+			x.Count = uint64(number)
 		default:
 			d.Failed = true
 		}
@@ -1382,6 +1483,9 @@ func (x *CountEdgesResponse) AppendWire(b []byte) (_ []byte, ok bool) {
 	}
 	if x.Labels != nil {
 		b = onepass.AppendMessage(b, 26, x.Labels, &ok)
+	}
+	for _, v := range x.Periods {
+		b = onepass.AppendMessage(b, 34, v, &ok)
 	}
 	return b, ok
 }
@@ -1409,6 +1513,9 @@ func (x *CountEdgesResponse) MergeWire(d *onepass.Decoder, b []byte) {
 				x.Labels = new(LabelCounts)
 			}
 			x.Labels.MergeWire(d, data)
+		case 34:
+			x.Periods = onepass.Extend(x.Periods, tag, rest)
+			x.Periods[len(x.Periods)-1].MergeWire(d, data)
 		default:
 			d.Failed = true
 		}

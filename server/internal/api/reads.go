@@ -125,6 +125,10 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (_ *
 func (s *graphService) CountEdges(
 	ctx context.Context, req *pb.CountEdgesRequest,
 ) (_ *pb.CountEdgesResponse, err error) {
+	if req.GetByPeriod() != nil {
+		return s.countEdgesByPeriod(ctx, req)
+	}
+
 	resp := &pb.CountEdgesResponse{}
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
 		list, err := decodeList(sc, req)

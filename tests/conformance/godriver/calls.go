@@ -45,6 +45,8 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	case "count":
 		n, err := c.CountEdges(ctx, list)
 		return protocol.Response{Count: decimal(n)}, err
+	case "series":
+		return series(ctx, c, list, req)
 	case "list":
 		ids, err := neighborIDs(ctx, c, list, req.PageSize)
 		return protocol.Response{IDs: ids}, err

@@ -144,6 +144,9 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		x.add(x.c.CountEdges(ctx, labeled))
 	case "batchCountEdges":
 		x.add(x.c.BatchCountEdges(ctx, labeled, []client.Vertex{x.vertex}))
+	case "countEdgesByPeriod":
+		calendar := client.Calendar{Step: client.ByWeek, TimeZone: "UTC", UTCOffset: time.Hour, WeekStart: "sunday"}
+		x.add(x.c.CountEdgesByPeriod(ctx, labeled, calendar))
 	case "topLabels":
 		x.add(x.c.TopLabels(ctx, x.list, 1))
 	case "getVertices":

@@ -56,6 +56,10 @@ type Request struct {
 	LastSeconds int64     `json:"last_seconds,omitempty"`
 	ByPeriod    bool      `json:"by_period,omitempty"`
 	MaxEdges    int       `json:"max_edges,omitempty"`
+
+	// Step is a name such as "DAY".
+	Step     string `json:"step,omitempty"`
+	TimeZone string `json:"time_zone,omitempty"`
 }
 
 // Update holds the fields of an "update" request or mutation.

@@ -16,26 +16,27 @@ from lianadb._node import TLS
 from lianadb._observer import CallObserver
 from lianadb._results import (
     Backfill, Cause, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
-    IncrResult, Intersection, Jobs, LabelCounts, MemberCount, MemberPage, MutationResult, PeriodRange, QuotaStatus,
-    RankedVertex, Ranking, ReachedVertex, RejectedVertex, SetMember, ToggleResult, Totals, Traversal, TraversalLimit,
-    Truncation, VertexJob, VertexState, VerticesRejectedError, ViaPage, WindowColumn, WindowSum, WriteResult,
+    IncrResult, Intersection, Jobs, LabelCounts, MemberCount, MemberPage, MutationResult, PeriodCount, PeriodRange,
+    QuotaStatus, RankedVertex, Ranking, ReachedVertex, RejectedVertex, SetMember, ToggleResult, Totals, Traversal,
+    TraversalLimit, Truncation, VertexJob, VertexState, VerticesRejectedError, ViaPage, WindowColumn, WindowSum,
+    WriteResult,
 )
 from lianadb._session import COOKIE_NAME
 from lianadb._types import (
-    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation, Order, Quota, SetOp, Step,
-    Vertex, VertexLike, Via, Window,
+    Calendar, CalendarStep, Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation,
+    Order, Quota, SetOp, Step, Vertex, VertexLike, Via, Window,
 )
 
 __all__ = [
-    "COOKIE_NAME", "TLS", "AsyncClient", "Backfill", "BatchError", "CallObserver", "Cause", "Change", "ChangeBatch",
-    "ChangeKind", "ChangesTrimmedError", "Client", "ClosedError", "Condition", "ConditionFailedError", "Counter",
-    "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeField", "EdgeList", "EdgeLookups", "EdgePage", "Feed",
-    "IncrResult", "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts",
-    "LabelLimitError", "LianaError", "ListFullError", "ListKind", "MemberCount", "MemberPage", "MetricWindow",
-    "Mutation", "MutationResult", "NotFoundError", "Order", "OutcomeUnknownError", "PeriodRange", "Quota",
-    "QuotaExceededError", "QuotaStatus", "RankedVertex", "Ranking", "ReachedVertex", "RejectedVertex", "SetMember",
-    "SetOp", "Step", "ToggleResult", "Totals", "Traversal", "TraversalLimit", "Truncation", "UnauthorizedError",
-    "UnavailableError", "Vertex", "VertexBusyError", "VertexInactiveError", "VertexJob", "VertexLike", "VertexState",
-    "VerticesRejectedError", "Via", "ViaPage", "Window", "WindowColumn", "WindowSum", "WriteResult", "WriteTooOldError",
-    "WrongClusterError", "pb", "rpc",
+    "COOKIE_NAME", "TLS", "AsyncClient", "Backfill", "BatchError", "Calendar", "CalendarStep", "CallObserver", "Cause",
+    "Change", "ChangeBatch", "ChangeKind", "ChangesTrimmedError", "Client", "ClosedError", "Condition",
+    "ConditionFailedError", "Counter", "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeField", "EdgeList",
+    "EdgeLookups", "EdgePage", "Feed", "IncrResult", "Increment", "Intersection", "InvalidError", "InversePendingError",
+    "Jobs", "LabelCounts", "LabelLimitError", "LianaError", "ListFullError", "ListKind", "MemberCount", "MemberPage",
+    "MetricWindow", "Mutation", "MutationResult", "NotFoundError", "Order", "OutcomeUnknownError", "PeriodCount",
+    "PeriodRange", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex", "Ranking", "ReachedVertex",
+    "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Totals", "Traversal", "TraversalLimit",
+    "Truncation", "UnauthorizedError", "UnavailableError", "Vertex", "VertexBusyError", "VertexInactiveError",
+    "VertexJob", "VertexLike", "VertexState", "VerticesRejectedError", "Via", "ViaPage", "Window", "WindowColumn",
+    "WindowSum", "WriteResult", "WriteTooOldError", "WrongClusterError", "pb", "rpc",
 ]

@@ -22,19 +22,20 @@ from lianadb._page import Page
 from lianadb._pool import Pool
 from lianadb._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
-    MemberCount, MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Totals, Traversal, VertexJob,
-    VerticesRejectedError, ViaPage, WindowSum, WriteResult, count_of, counter_of, edge_of, edge_page_of,
+    MemberCount, MemberPage, MutationResult, PeriodCount, Ranking, SetMember, ToggleResult, Totals, Traversal,
+    VertexJob, VerticesRejectedError, ViaPage, WindowSum, WriteResult, count_of, counter_of, edge_of, edge_page_of,
     incr_results_of, job_of, jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of,
-    quota_of, range_of, ranking_of, totals_of, traversal_of, vertex_of,
+    period_counts_of, quota_of, range_of, ranking_of, totals_of, traversal_of, vertex_of,
 )
 from lianadb._retry import Emit
 from lianadb._session import Tracker
 from lianadb._transport import AsyncTransport, Steps, Transport
 from lianadb._types import (
-    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation, Order, Quota, SetOp, Step,
-    Vertex, VertexLike, Via, Window, set_ids, split_vertex, to_batch, to_cause, to_conditions, to_counter, to_direction,
-    to_edge, to_edge_list, to_increment, to_list, to_list_kind, to_list_tops, to_metric_window, to_micros, to_mutation,
-    to_quota, to_step, to_uniform_batch, to_units, to_update_mask, to_vertex, to_via, to_wait, to_window,
+    Calendar, Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation, Order, Quota,
+    SetOp, Step, Vertex, VertexLike, Via, Window, set_ids, split_vertex, to_batch, to_calendar, to_cause, to_conditions,
+    to_counter, to_direction, to_edge, to_edge_list, to_increment, to_list, to_list_kind, to_list_tops,
+    to_metric_window, to_micros, to_mutation, to_quota, to_step, to_uniform_batch, to_units, to_update_mask, to_vertex,
+    to_via, to_wait, to_window,
 )
 
 type Items[T] = Generator[Emit[T] | Any, Any]
@@ -374,6 +375,22 @@ class _BaseClient:
             neighbor_type=neighbor_type, window=to_window(window),
         )
         return (yield from self._call(rpc.CountEdges, request)).count
+
+    @_operation
+    def count_edges_by_period(
+        self, vertex: VertexLike, type: str, calendar: Calendar, *, window: Window, incoming: bool = False,
+        label: str = "", neighbor_type: str = "",
+    ) -> Steps[list[PeriodCount]]:
+        """Counts the edges in each of up to 1,000 periods, oldest first. It ends with the current period at the latest.
+
+        `window` needs a start. Without an end, it selects the periods that begin at or after its start, or else the
+        current one. With an end, each bound that has passed must be the start of a period.
+        """
+        request = pb.CountEdgesRequest(
+            vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), label=label,
+            neighbor_type=neighbor_type, window=to_window(window), by_period=to_calendar(calendar),
+        )
+        return period_counts_of((yield from self._call(rpc.CountEdges, request)))
 
     @_operation
     def batch_count_edges(

@@ -162,6 +162,15 @@ class ViaPage:
 
 
 @dataclass(slots=True)
+class PeriodCount:
+    """The number of edges whose time is at or after `since`, and before `until`, which may be in the future."""
+
+    since: datetime
+    until: datetime
+    count: int
+
+
+@dataclass(slots=True)
 class LabelCounts:
     """The counts of the most used labels in descending order, and the sum of the counts of all other labels."""
 
@@ -518,6 +527,10 @@ def totals_of(response: pb.GetTotalsResponse) -> Totals:
 
 def range_of(periods: pb.PeriodRange) -> PeriodRange:
     return PeriodRange(time_of(periods.since), time_of(periods.until), timedelta(microseconds=periods.step))
+
+
+def period_counts_of(response: pb.CountEdgesResponse) -> list[PeriodCount]:
+    return [PeriodCount(time_of(p.since), time_of(p.until), p.count) for p in response.periods]
 
 
 def traversal_of(response: pb.TraverseResponse) -> Traversal:

@@ -32,6 +32,15 @@ class Order(enum.Enum):
     ID_DESCENDING = pb.ID_DESCENDING
 
 
+class CalendarStep(enum.Enum):
+    """The length of the periods of a `Calendar`."""
+
+    HOUR = pb.HOUR
+    DAY = pb.DAY
+    WEEK = pb.WEEK
+    MONTH = pb.MONTH
+
+
 class EdgeField(enum.Enum):
     """A part of an edge that an update can replace."""
 
@@ -129,6 +138,21 @@ class EdgeList:
     incoming: bool = False
     neighbor_type: str = ""
     window: Window | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Calendar:
+    """Divides time into the hours, days, weeks or months of a time zone, which is UTC by default.
+
+    `time_zone` is an IANA name, such as "Europe/Berlin". For a fixed zone, set `utc_offset` instead. `week_start` is
+    the first day of a week, from "monday", which is the default, to "sunday".
+    """
+
+    step: CalendarStep
+    _: KW_ONLY
+    time_zone: str = ""
+    utc_offset: timedelta = timedelta()
+    week_start: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -373,6 +397,15 @@ def to_edge_list(edges: EdgeList, field: str) -> pb.EdgeList:
     return pb.EdgeList(
         vertex=to_vertex(edges.vertex, f"{field}.vertex"), type=edges.type, direction=to_direction(edges.incoming),
         neighbor_type=edges.neighbor_type, window=to_window(edges.window),
+    )
+
+
+def to_calendar(calendar: Calendar) -> pb.Calendar:
+    if not isinstance(calendar.step, CalendarStep):
+        raise invalid("calendar.step", "must be a CalendarStep, such as CalendarStep.DAY")
+    return pb.Calendar(
+        step=calendar.step.name, time_zone=calendar.time_zone, week_start=calendar.week_start,
+        utc_offset_seconds=to_units(calendar.utc_offset, "seconds", "calendar.utc_offset"),
     )
 
 

@@ -119,6 +119,11 @@ public class AsyncLiana {
         return start(GraphGrpc.getCountEdgesMethod(), countRequest(list).build(), CountEdgesResponse::getCount);
     }
 
+    public CompletableFuture<List<PeriodCount>> countEdgesByPeriod(EdgeList list, PeriodCalendar calendar) {
+        var request = countRequest(list).setByPeriod(calendar.toProto()).build();
+        return start(GraphGrpc.getCountEdgesMethod(), request, PeriodCount::fromProto);
+    }
+
     public CompletableFuture<LabelCounts> topLabels(EdgeList list, int limit) {
         if (limit < 1) {
             throw LianaException.invalid("limit", "must be 1 to 100, but is " + limit);

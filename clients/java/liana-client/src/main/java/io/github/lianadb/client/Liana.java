@@ -133,6 +133,17 @@ public class Liana {
         return await(calls.countEdges(list));
     }
 
+    /**
+     * Returns the number of edges in each of up to 1,000 periods, oldest first, for example for a chart. The series
+     * ends with the current period at the latest.
+     *
+     * <p>The list needs a start. Without an end, it selects the periods that begin at or after its start, or else the
+     * current one. With an end, each bound that has passed must be the start of a period.
+     */
+    public List<PeriodCount> countEdgesByPeriod(EdgeList list, PeriodCalendar calendar) {
+        return await(calls.countEdgesByPeriod(list, calendar));
+    }
+
     /** Returns the exact counts of the 1 to 100 most used labels in a list. */
     public LabelCounts topLabels(EdgeList list, int limit) {
         return await(calls.topLabels(list, limit));

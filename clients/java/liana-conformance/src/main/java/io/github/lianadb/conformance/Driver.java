@@ -198,6 +198,7 @@ public final class Driver {
             case "has" -> Map.of("exists", call(r, l -> l.hasEdge(r.edge()), l -> l.hasEdge(r.edge())));
             case "count" -> Map.of("count",
                     call(r, l -> l.countEdges(r.list()), l -> l.countEdges(r.list())).toString());
+            case "series" -> series(r);
             case "list" -> Map.of("ids", map(list(r), e -> (r.in ? e.src() : e.dst()).id()));
             case "feed" -> feed(r);
             case "mutate" -> {
@@ -368,6 +369,14 @@ public final class Driver {
                 : call(r, l -> l.getMetricWindow(v, r.window()), l -> l.getMetricWindow(v, r.window()));
         return Map.of("value", Long.toString(sum.value()), "range", describe(sum.range()),
                 "periods", map(sum.periods(), Object::toString));
+    }
+
+    private Map<String, ?> series(Request r) {
+        EdgeList list = r.list().between(r.window().since(), r.window().until());
+        List<PeriodCount> periods =
+                call(r, l -> l.countEdgesByPeriod(list, r.calendar()), l -> l.countEdgesByPeriod(list, r.calendar()));
+        return Map.of("periods",
+                map(periods, p -> p.since().getEpochSecond() + " " + p.until().getEpochSecond() + " " + p.count()));
     }
 
     private Map<String, ?> feedWindow(Request r) {

@@ -3,10 +3,12 @@ package io.github.lianadb.conformance;
 import static io.github.lianadb.client.WriteOption.*;
 
 import io.github.lianadb.client.*;
+import java.time.DayOfWeek;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.ZoneId;
 import java.time.ZoneOffset;
+import java.time.temporal.ChronoUnit;
 import java.util.List;
 import java.util.Map;
 
@@ -29,6 +31,7 @@ final class Exercise {
     private static final FeedQuery FEED = FeedQuery.builder().count(KIND).metric("views").viewerEdge("like")
             .includeDetails().topLabels(KIND, 3).newestNeighbors(KIND, 3)
             .metricWindow(WINDOW).metricWindow(MetricWindow.last("views", Duration.ofHours(1))).build();
+    private static final PeriodCalendar WEEKS = PeriodCalendar.of(ChronoUnit.WEEKS, ZoneId.of("Europe/Berlin"));
     private static final RequestId ID = requestId("id");
     private static final WithQuota QUOTA = quota(
             Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)).withTimeZone(ZoneId.of("Europe/Berlin")));
@@ -73,6 +76,9 @@ final class Exercise {
             case "listEdgesVia" -> liana.listEdgesVia(LIST, Via.of(KIND).withLimit(3).withExtraTypes("like"), 9, null);
             case "edges" -> liana.edges(LIST.withSkip(3)).stream().findFirst();
             case "countEdges" -> liana.countEdges(LIST);
+            case "countEdgesByPeriod" -> List.of(
+                    liana.countEdgesByPeriod(LIST, PeriodCalendar.of(ChronoUnit.DAYS, ZoneOffset.ofHours(8))),
+                    liana.countEdgesByPeriod(LIST, WEEKS.withWeekStart(DayOfWeek.SUNDAY)));
             case "batchCountEdges" -> liana.batchCountEdges(List.of(NOTE), List.of(KIND), TIME, LATER);
             case "topLabels" -> liana.topLabels(OPERAND, 3);
             case "getVertices" -> getVertices(liana);

@@ -3,11 +3,14 @@ package io.github.lianadb.conformance;
 import io.github.lianadb.client.Edge;
 import io.github.lianadb.client.EdgeList;
 import io.github.lianadb.client.MetricWindow;
+import io.github.lianadb.client.PeriodCalendar;
 import io.github.lianadb.client.Quota;
 import io.github.lianadb.client.Vertex;
 import io.github.lianadb.client.WriteOption;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.ZoneId;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -56,6 +59,8 @@ final class Request {
     int maxWaitingCalls;
     String traceparent = "";
     String method = "";
+    String step = "";
+    String timeZone = "";
 
     record QuotaFields(String name, long limit, long periodSeconds) {}
 
@@ -72,6 +77,10 @@ final class Request {
 
     EdgeList list() {
         return in ? vertex(vertex).in(type) : vertex(vertex).out(type);
+    }
+
+    PeriodCalendar calendar() {
+        return PeriodCalendar.of(ChronoUnit.valueOf(step + "S"), ZoneId.of(timeZone));
     }
 
     MetricWindow window() {
