@@ -66,14 +66,20 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	var window cli.WindowFlags
 	var neighborType, label string
 	var top uint32
+	var series seriesFlags
 	cmd := &cobra.Command{
 		Use:   "count VERTEX TYPE",
-		Short: "Count the edges of a vertex, optionally by label or within a time range",
+		Short: "Count the edges of a vertex, optionally by label, by period or within a time range",
+		Long: `Count the edges of a vertex, optionally by label, by period or within a time range.
+
+With --by-period, --since alone selects the periods that begin at or after it, or else the current one.
+Together with --until, each bound that has passed must be the start of a period.`,
 		Example: `  liana edge count note:7 like --in
   liana edge count user:42 like --neighbor-type comment
   liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01
   liana edge count note:7 reaction --in --label heart
-  liana edge count note:7 reaction --in --by-label --limit 3`,
+  liana edge count note:7 reaction --in --by-label --limit 3
+  liana edge count note:7 like --in --by-period --since -30d --time-zone Europe/Berlin`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			vertex, err := cli.ParseVertex("VERTEX", args[0])
@@ -96,6 +102,13 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			if top == 0 {
 				return cli.Usagef("--limit: want 1 to 100, got 0")
 			}
+			if err := series.check(cmd); err != nil {
+				return err
+			}
+			if series.byPeriod {
+				return series.print(cmd.Context(), env, request, window)
+			}
+
 			if byLabel {
 				request.TopLabels = top
 			}
@@ -128,7 +141,9 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	addLabelFilterFlag(cmd, &label)
 	cmd.Flags().BoolVar(&byLabel, "by-label", false, "print the count of each label, most used first")
 	cmd.Flags().Uint32Var(&top, "limit", 100, "with --by-label, the number of labels to print; the rest are summed")
+	series.register(cmd)
 	cmd.MarkFlagsMutuallyExclusive("label", "by-label")
+	cmd.MarkFlagsMutuallyExclusive("by-period", "by-label")
 	return cmd
 }
 
