@@ -103,11 +103,11 @@ func newFakeConn() *fakeConn {
 			{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Count: 9876},
 			{Vertex: &pb.Vertex{Type: "note", Id: xssPayload}, Count: 5},
 		}},
-		pb.Graph_CountEdges_FullMethodName: &pb.CountEdgesResponse{Count: 5000, Labels: &pb.LabelCounts{
-			Top: []*pb.LabelCount{{Label: "heart", Count: 4000}, {Label: xssPayload, Count: 900}}, Other: 321,
-		}},
 	} {
 		f.handlers[method] = func(proto.Message) (proto.Message, error) { return m, nil }
+	}
+	f.handlers[pb.Graph_CountEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) {
+		return fakeCount(req.(*pb.CountEdgesRequest)), nil
 	}
 	f.handlers[pb.Graph_BatchCountEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) {
 		return fakeCounts(req.(*pb.BatchCountEdgesRequest)), nil
@@ -129,15 +129,27 @@ func newFakeConn() *fakeConn {
 	return f
 }
 
-// fakeCounts gives the second list no edges in any window. In a window with an end, the other lists have as many edges
-// as the day of the month on which it starts.
+// fakeCount gives each day of a series as many edges as its day of the month.
+func fakeCount(req *pb.CountEdgesRequest) *pb.CountEdgesResponse {
+	if req.GetByPeriod().GetStep() != pb.CalendarStep_DAY {
+		return &pb.CountEdgesResponse{Count: 5000, Labels: &pb.LabelCounts{
+			Top: []*pb.LabelCount{{Label: "heart", Count: 4000}, {Label: xssPayload, Count: 900}}, Other: 321,
+		}}
+	}
+
+	out := &pb.CountEdgesResponse{}
+	for at := req.GetWindow().GetSince(); at < req.GetWindow().GetUntil(); at += day.Microseconds() {
+		out.Periods = append(out.Periods, &pb.PeriodCount{Count: uint64(time.UnixMicro(at).UTC().Day())})
+	}
+	return out
+}
+
+// fakeCounts gives the second list no edges in any window.
 func fakeCounts(req *pb.BatchCountEdgesRequest) *pb.BatchCountEdgesResponse {
 	out := &pb.BatchCountEdgesResponse{}
 	for i := range req.GetLists() {
 		count := 1234 * (i + 1)
-		if w := req.GetWindow(); w.GetUntil() != 0 {
-			count = time.UnixMicro(w.GetSince()).UTC().Day()
-		} else if w != nil && i == 1 {
+		if req.GetWindow() != nil && i == 1 {
 			count = 0
 		}
 		out.Counts = append(out.Counts, uint64(count))

@@ -60,26 +60,27 @@ func recentBars(bars graph.Calendar, now time.Time) graph.PeriodRange {
 func (c *Console) chartLists(ctx context.Context, p *vertexDetail) (charts []barChart, _ error) {
 	days := graph.Calendar{Step: day}
 	recent := recentBars(days, p.now)
-	req := &pb.BatchCountEdgesRequest{Vertices: pb.NewVertexBatch(p.Vertex)}
 	for _, l := range p.Lists {
-		if l.Counts[len(l.Counts)-1] > 0 { // The longest window covers the chart.
-			req.Lists = append(req.Lists, &pb.ListKind{Type: l.Type, Direction: l.Direction})
-			charts = append(charts, newBarChart(l.Name, days, recent))
+		if l.Counts[len(l.Counts)-1] == 0 { // The longest window covers the chart.
+			continue
 		}
-	}
-	if len(charts) == 0 {
-		return nil, nil
-	}
 
-	for bar, at := 0, recent.Since; at < recent.Until; bar, at = bar+1, days.Next(at) {
-		req.Window = &pb.Window{Since: new(at.Micros()), Until: new(days.Next(at).Micros())}
-		got, err := c.graph.BatchCountEdges(ctx, req)
+		got, err := c.graph.CountEdges(ctx, &pb.CountEdgesRequest{
+			Vertex:    p.Vertex,
+			Type:      l.Type,
+			Direction: l.Direction,
+			Window:    &pb.Window{Since: new(recent.Since.Micros()), Until: new(recent.Until.Micros())},
+			ByPeriod:  &pb.Calendar{Step: pb.CalendarStep_DAY},
+		})
 		if err != nil {
 			return nil, err
 		}
-		for i, n := range got.GetCounts() {
-			charts[i].Values[bar] = int64(n)
+
+		chart := newBarChart(l.Name, days, recent)
+		for i, period := range got.GetPeriods() {
+			chart.Values[i] = int64(period.GetCount())
 		}
+		charts = append(charts, chart)
 	}
 	return charts, nil
 }
