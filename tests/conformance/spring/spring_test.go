@@ -90,6 +90,8 @@ func startSystem(t *testing.T, program ...string) *system {
 
 // test reports whether all parts have passed. Each part depends on the state that the earlier ones leave.
 func (s *system) test(t *testing.T) bool {
+	waitIfWeekEndsSoon(t)
+
 	return t.Run("endpoints", s.testEndpoints) &&
 		t.Run("errors", s.testErrors) &&
 		t.Run("cookie", s.testCookie) &&
@@ -99,6 +101,17 @@ func (s *system) test(t *testing.T) bool {
 		t.Run("asynchronous reads", s.testAsynchronousReads) &&
 		t.Run("killed node", s.testKilledNode) &&
 		t.Run("lost quorum", s.testLostQuorum)
+}
+
+// waitIfWeekEndsSoon keeps the service's weekly ranking from starting over between a view and the read of it.
+func waitIfWeekEndsSoon(t *testing.T) {
+	siteZone, err := time.LoadLocation("Europe/Berlin")
+	must(t, err)
+
+	soon := time.Now().Add(5 * time.Minute).In(siteZone)
+	if soon.Weekday() == time.Monday {
+		time.Sleep(time.Until(time.Date(soon.Year(), soon.Month(), soon.Day(), 0, 0, 0, 0, siteZone)))
+	}
 }
 
 func must(t *testing.T, err error) {
