@@ -1,6 +1,7 @@
 package graph_test
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"slices"
@@ -26,8 +27,7 @@ func startsPeriod(t time.Time, opts graph.SeriesOptions) bool {
 	case graph.ByHour:
 		return t.Minute() == 0
 	case graph.ByWeek:
-		isSunday := opts.WeekStart == "sunday"
-		return isNewDay && (isSunday && t.Weekday() == time.Sunday || !isSunday && t.Weekday() == time.Monday)
+		return isNewDay && strings.EqualFold(t.Weekday().String(), cmp.Or(opts.WeekStart, "monday"))
 	case graph.ByMonth:
 		return isNewDay && t.Day() == 1
 	}
