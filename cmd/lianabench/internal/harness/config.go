@@ -143,6 +143,11 @@ func (c *Config) NewMix(name string, users, notes int) (*workload.Mix, error) {
 	return workload.NewMix(name, c.Seed, users, notes, c.ids)
 }
 
+// NewTimelines returns timelines with the configured seed and IDs. Validate must have succeeded.
+func (c *Config) NewTimelines(shape workload.TimelineShape) *workload.Timelines {
+	return workload.NewTimelines(shape, c.Seed, c.ids)
+}
+
 func (c *Config) checkTarget(name string) error {
 	parts := strings.Split(name, "+")
 	if !slices.Contains(target.Names(), parts[0]) {

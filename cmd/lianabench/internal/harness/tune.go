@@ -17,6 +17,9 @@ func (h *Harness) tune(ctx context.Context, c *Comparison, e *Entry) error {
 	if !ok || h.Config.Mix == "counters" { // Each caller of that workload has its own connection.
 		return nil
 	}
+	if h.Config.Mix == "timeline" { // Its comparisons share one pool, whose statements are already prepared.
+		return nil
+	}
 	if h.Config.PoolSize > 0 {
 		return pooler.SetPoolSize(h.Config.PoolSize)
 	}

@@ -27,6 +27,11 @@ type Loader interface {
 	Load(ctx context.Context, d Data) error
 }
 
+// sourceOf returns a source of the given edges.
+func sourceOf(edges []workload.Edge) workload.Source {
+	return workload.Repeat(len(edges), func(i int) workload.Edge { return edges[i] })
+}
+
 // pipe calls load with a reader of what write writes.
 func pipe(ctx context.Context, write func(io.Writer) error, load func(context.Context, io.Reader) error) error {
 	reader, writer := io.Pipe()
@@ -65,9 +70,7 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 		}
 	}
 
-	return s.loadEdges(ctx, favoriteType, workload.Repeat(len(favorites), func(i int) workload.Edge {
-		return favorites[i]
-	}))
+	return s.loadEdges(ctx, favoriteType, sourceOf(favorites))
 }
 
 func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges workload.Source) error {
@@ -99,7 +102,12 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 
 // importEdges runs "liana import edges".
 func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string, csv io.Reader) error {
-	cmd := s.command(ctx, "import", "edges", "-", "--edge-type", edgeType, "--from", userType, "--to", noteType,
+	to := noteType
+	if edgeType == followType {
+		to = userType
+	}
+
+	cmd := s.command(ctx, "import", "edges", "-", "--edge-type", edgeType, "--from", userType, "--to", to,
 		"--columns", columns, "--mode", "bulk", "--yes", "--timeout", "10m")
 	cmd.Stdin = csv
 	cmd.Dir = s.dir

@@ -81,6 +81,15 @@ func (f idFormat) parse(id string) (uint64, error) {
 	return strconv.ParseUint(id[19:23]+id[24:], 16, 64)
 }
 
+// parsePair parses the IDs of an edge.
+func (f idFormat) parsePair(srcText, dstText string) (src, dst uint64, err error) {
+	if src, err = f.parse(srcText); err != nil {
+		return 0, 0, err
+	}
+	dst, err = f.parse(dstText)
+	return src, dst, err
+}
+
 // batch converts ids for a request. It returns them as strings in UUID mode, and as integers
 // otherwise. The other result is nil.
 func (f idFormat) batch(ids []uint64) (texts []string, packed []uint64) {

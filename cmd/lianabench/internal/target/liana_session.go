@@ -16,6 +16,7 @@ const (
 	likeType = "like"
 
 	favoriteType  = "favorite"
+	followType    = "follow"
 	publishedType = "published"
 	viewsMetric   = "views"
 )

@@ -25,9 +25,10 @@ type postgresServer struct {
 	name       string
 	dir        string // parent of the PostgreSQL data directories
 	replicated bool
-	loadOnly   bool // the server is stopped after the load, and is never measured
-	example    bool // the server runs the "example" workload
-	periods    bool // see LianaOptions
+	loadOnly   bool     // the server is stopped after the load, and is never measured
+	example    bool     // the server runs the "example" workload
+	periods    bool     // see LianaOptions
+	ids        idFormat // applies only to timelines
 	cacheMiB   int
 	bin        string // directory of the PostgreSQL binaries
 	version    string

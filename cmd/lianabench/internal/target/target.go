@@ -104,7 +104,7 @@ type Options struct {
 	Liana    LianaOptions
 }
 
-// Names returns the system names that Start accepts.
+// Names returns the system names that Start accepts. It omits "postgres-uuid", which supports only timelines.
 func Names() []string {
 	return []string{
 		"liana", "liana-replicated", "liana-12-shards", "liana-cached", "liana-unary", "liana-uuid",
@@ -197,11 +197,12 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 			sets:    !o.WriteOnly && o.Mix != "example",
 			mix:     o.Mix,
 		})
-	case "postgres", "postgres-replicated":
+	case "postgres", "postgres-replicated", "postgres-uuid":
 		s, err = startPostgres(ctx, &postgresServer{
 			name:       name,
 			dir:        dir,
-			replicated: kind != "postgres",
+			replicated: kind == "postgres-replicated",
+			ids:        idFormat{uuids: kind == "postgres-uuid"},
 			cacheMiB:   cmp.Or(o.Liana.MemoryMiB, 512),
 			example:    o.Mix == "example",
 			periods:    o.Liana.Periods,
