@@ -13,8 +13,9 @@ import (
 
 // MergeLists returns the first edges of the lists that q selects, and a consistency token.
 //
-// A page of n edges can come only from the n lists whose first edges are earliest. MergeLists therefore looks at the
-// first key of every list, which is cheap, and iterates over a list only when the page has reached that key.
+// A page of n edges can come only from the n lists whose first edges are earliest. MergeLists therefore compares the
+// first keys of the lists, and iterates over a list only when the page has reached its key. For the newest edges, the
+// cached times of the lists rule out most of them before they are opened.
 func (r *Reader) MergeLists(
 	ctx context.Context, opts graph.ReadOptions, q graph.MergeQuery,
 ) (graph.MergedEdges, *graph.Token, error) {
@@ -64,6 +65,7 @@ func (m *listMerger) run(ctx context.Context) (graph.MergedEdges, error) {
 
 	// Admitting a vertex can replace the view of its shard. That must end before the first list is read, or a list
 	// could change between the two looks at it.
+	m.tx.sampler.startBatch(len(m.q.Vertices))
 	for _, vertex := range m.q.Vertices {
 		if _, err := m.tx.vertexView(ctx, vertex); err != nil {
 			return graph.MergedEdges{}, err
@@ -78,7 +80,7 @@ func (m *listMerger) run(ctx context.Context) (graph.MergedEdges, error) {
 		m.from = edgelist.Key{Time: from.Edge.Time, ID: from.Edge.Neighbor}
 	}
 
-	sources, err := m.selectSources(ctx)
+	sources, err := m.findSources(ctx)
 	if err != nil {
 		return graph.MergedEdges{}, err
 	}
@@ -105,26 +107,59 @@ func (m *listMerger) open(v *view.View, buf *view.ListBuffer, key graph.ListKey)
 	return list, v.ListError(err, key)
 }
 
+// findSources calls selectSources. If it can, it first narrows m.scan to the times that may reach the page.
+func (m *listMerger) findSources(ctx context.Context) ([]*mergeSource, error) {
+	if !m.mayCutOff() {
+		return m.selectSources(ctx, nil, 0)
+	}
+
+	newest := newestTimesPool.Get().(*newestTimes)
+	defer newestTimesPool.Put(newest)
+	if err := newest.read(ctx, m); err != nil {
+		return nil, err
+	}
+
+	cutoff, ok := newest.cutoff(m.q)
+	if !ok {
+		return m.selectSources(ctx, newest.times, m.q.Window.Since)
+	}
+
+	m.cutOff(cutoff)
+	sources, err := m.selectSources(ctx, newest.times, cutoff)
+	if err == nil && len(sources) <= m.q.Limit {
+		return nil, errListChanged
+	}
+	return sources, err
+}
+
 // selectSources returns the lists whose first edges are earliest, in that order. It returns one more than a page can
 // use, which shows whether there is another page.
-func (m *listMerger) selectSources(ctx context.Context) ([]*mergeSource, error) {
+//
+// Unless newest is nil, it holds the newest time of each list, and the lists whose times precede since are skipped.
+func (m *listMerger) selectSources(ctx context.Context, newest []int64, since int64) ([]*mergeSource, error) {
 	firsts := earliestEdges{order: m.q.Order, limit: m.q.Limit + 1}
+	firsts.edges = make([]graph.MergedEdge, 0, min(firsts.limit, len(m.q.Vertices)))
 	buf := new(view.ListBuffer)
 
+	lists := 0
 	for i, vertex := range m.q.Vertices {
 		if i%edgesPerCancelCheck == 0 && ctx.Err() != nil {
 			return nil, ctx.Err()
-		}
-		v, err := m.tx.admittedView(vertex)
-		if err != nil {
-			return nil, err
 		}
 
 		for _, kind := range m.q.Kinds {
 			if kind.Vertex != vertex.Type {
 				continue
 			}
+			lists++
+			if newest != nil && newest[lists-1] < since {
+				continue
+			}
 
+			v, err := m.tx.admittedView(vertex)
+			if err != nil {
+				return nil, err
+			}
 			key := kind.List(vertex.ID)
 			list, err := m.open(v, buf, key)
 			if err != nil {
@@ -141,9 +176,11 @@ func (m *listMerger) selectSources(ctx context.Context) ([]*mergeSource, error) 
 	}
 
 	firsts.trim()
+	storage := make([]mergeSource, len(firsts.edges))
 	sources := make([]*mergeSource, len(firsts.edges))
 	for i, first := range firsts.edges {
-		sources[i] = &mergeSource{next: first}
+		storage[i].next = first
+		sources[i] = &storage[i]
 	}
 	return sources, nil
 }
