@@ -124,6 +124,8 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		{"run", "--mix", "counters", "--targets", "postgres"},
 		{"run", "--targets", "liana+java"}, {"run", "--mix", "example", "--targets", "liana+java+tls"},
 		{"run", "--mix", "example", "--targets", "liana+java", "--rate", "10"},
+		{"timeline", "--follows", "10001"}, {"timeline", "--authors", "100"}, {"timeline", "--nodes", "3"},
+		{"timeline", "--id-types", "float"}, {"timeline", "--rounds", "0"},
 		{"capacity", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -52,7 +51,7 @@ fails unless all systems return the expected pages.`,
 
 	f := cmd.Flags()
 	f.IntVar(&c.shape.Authors, "authors", 100_000, "number of users who can post")
-	f.IntVar(&c.shape.Posts, "posts", 1_000_000, "number of posts")
+	f.IntVar(&c.shape.Posts, "posts", 200_000, "number of posts")
 	f.IntSliceVar(&c.shape.Follows, "follows", []int{100, 600, 6000}, "numbers of authors that a viewer follows")
 	f.IntVar(&c.shape.Viewers, "viewers", 50, "number of viewers for each number of follows")
 	f.StringSliceVar(&c.idTypes, "id-types", []string{"integer", "string"}, "types of vertex IDs: integer, string")
@@ -231,7 +230,7 @@ func (c *timelineConfig) newEntry(
 	query, label := s.queries[0], s.Name()
 	if len(s.queries) > 1 {
 		var err error
-		if query, err = cheapestQuery(ctx, h, comparison, s, viewers); err != nil {
+		if query, err = c.cheapestQuery(ctx, h, comparison, s, viewers); err != nil {
 			return nil, err
 		}
 		label += " (" + query.Name + ")"
@@ -250,37 +249,4 @@ func (c *timelineConfig) newEntry(
 		Mix:    &workload.Mix{Name: c.Mix},
 		Pool:   &harness.Pool{Workers: viewers.readers(query, c.callers)},
 	}, nil
-}
-
-// cheapestQuery returns the query with the lowest median of CPU time in alternating trials, and reports all medians.
-func cheapestQuery(
-	ctx context.Context, h *harness.Harness, comparison string, s *timelineSystem, viewers viewerGroup,
-) (target.TimelineQuery, error) {
-	const (
-		trials = 3
-		// A query that takes this many times the CPU time of another gets no further trial, which would be slow.
-		hopeless = 4
-	)
-
-	costs := make([][]float64, len(s.queries))
-	medians := make([]float64, len(s.queries))
-	for trial := range trials {
-		for i, query := range s.queries {
-			if trial > 0 && medians[i] > hopeless*slices.Min(medians) {
-				continue
-			}
-
-			cost, err := viewers.cpuPerPage(ctx, s.System, query)
-			if err != nil {
-				return query, err
-			}
-			costs[i] = append(costs[i], cost)
-			medians[i] = measure.SpreadOf(costs[i]).Median
-		}
-	}
-
-	for i, query := range s.queries {
-		h.Record(fmt.Sprintf("%s: trials of %s (%s)", comparison, s.Name(), query.Name), "server µs/call", costs[i]...)
-	}
-	return s.queries[slices.Index(medians, slices.Min(medians))], nil
 }

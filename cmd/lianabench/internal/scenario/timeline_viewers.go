@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -53,14 +52,6 @@ func (g viewerGroup) check(ctx context.Context, query target.TimelineQuery) erro
 		group.Go(func() error { return v.read(ctx, query) })
 	}
 	return group.Wait()
-}
-
-// cpuPerPage calls check, and returns the system's CPU time for each page, in microseconds.
-func (g viewerGroup) cpuPerPage(ctx context.Context, s *harness.System, query target.TimelineQuery) (float64, error) {
-	before := measure.UsageOf(s.PIDs()...).CPU
-	err := g.check(ctx, query)
-	used := measure.UsageOf(s.PIDs()...).CPU - before
-	return used.Seconds() * 1e6 / float64(len(g)), err
 }
 
 // readers returns n workers, which together read the pages of the viewers in turn.
