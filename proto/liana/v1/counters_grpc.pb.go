@@ -38,6 +38,9 @@ type CountersClient interface {
 	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(ctx context.Context, in *IncrByRequest, opts ...grpc.CallOption) (*IncrByResponse, error)
 	// Applies a batch of increments, each of which succeeds or fails independently.
+	//
+	// A bad value, such as an ID or a time, fails only its increment. A wrong vertex type or metric rejects
+	// the whole batch.
 	BatchIncrBy(ctx context.Context, in *BatchIncrByRequest, opts ...grpc.CallOption) (*BatchIncrByResponse, error)
 	// Returns the metrics of a vertex, or the counter with a key.
 	Get(ctx context.Context, in *GetCounterRequest, opts ...grpc.CallOption) (*GetCounterResponse, error)
@@ -128,6 +131,9 @@ type CountersServer interface {
 	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(context.Context, *IncrByRequest) (*IncrByResponse, error)
 	// Applies a batch of increments, each of which succeeds or fails independently.
+	//
+	// A bad value, such as an ID or a time, fails only its increment. A wrong vertex type or metric rejects
+	// the whole batch.
 	BatchIncrBy(context.Context, *BatchIncrByRequest) (*BatchIncrByResponse, error)
 	// Returns the metrics of a vertex, or the counter with a key.
 	Get(context.Context, *GetCounterRequest) (*GetCounterResponse, error)

@@ -70,8 +70,9 @@ type GraphClient interface {
 	ToggleEdge(ctx context.Context, in *ToggleEdgeRequest, opts ...grpc.CallOption) (*ToggleEdgeResponse, error)
 	// Applies a batch of mutations.
 	//
-	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
-	// whole batch is rejected. Otherwise each mutation succeeds or fails independently.
+	// Mutations with the same source vertex are applied in order. Each succeeds or fails independently,
+	// even if it has a bad value, such as an ID or a time. A wrong operation, type, mask or condition
+	// rejects the whole batch.
 	MutateEdges(ctx context.Context, in *MutateEdgesRequest, opts ...grpc.CallOption) (*MutateEdgesResponse, error)
 	// Returns the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	GetEdge(ctx context.Context, in *GetEdgeRequest, opts ...grpc.CallOption) (*GetEdgeResponse, error)
@@ -409,8 +410,9 @@ type GraphServer interface {
 	ToggleEdge(context.Context, *ToggleEdgeRequest) (*ToggleEdgeResponse, error)
 	// Applies a batch of mutations.
 	//
-	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
-	// whole batch is rejected. Otherwise each mutation succeeds or fails independently.
+	// Mutations with the same source vertex are applied in order. Each succeeds or fails independently,
+	// even if it has a bad value, such as an ID or a time. A wrong operation, type, mask or condition
+	// rejects the whole batch.
 	MutateEdges(context.Context, *MutateEdgesRequest) (*MutateEdgesResponse, error)
 	// Returns the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	GetEdge(context.Context, *GetEdgeRequest) (*GetEdgeResponse, error)

@@ -104,7 +104,7 @@ type VertexJob struct {
 	// The indexes of the request's `vertices` that have a running job, in ascending order.
 	Unfinished []uint32 `protobuf:"varint,8,rep,packed,name=unfinished,proto3" json:"unfinished,omitempty"`
 	// The elements of the request's `vertices` that the call did not change, because they have a
-	// conflicting job. The other fields do not cover them.
+	// conflicting job or an invalid ID. The other fields do not cover them.
 	Rejected []*RejectedVertex `protobuf:"bytes,9,rep,name=rejected,proto3" json:"rejected,omitempty"`
 	// The indexes of the request's `vertices` that had no edges to delete, hide or unhide, in ascending
 	// order. Vertices exist implicitly, so this is the only sign of a mistyped ID. GetVertexJob omits it.
@@ -217,7 +217,7 @@ type RejectedVertex struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index in the request's `vertices`.
 	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	// VERTEX_DELETING or VERTEX_BUSY.
+	// VERTEX_DELETING, VERTEX_BUSY or INVALID_FIELD.
 	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
