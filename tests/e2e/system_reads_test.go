@@ -16,6 +16,7 @@ func systemReads() []clientOp {
 		{"Graph.HasEdge", 1, (*systemClient).hasEdge},
 		{"Graph.HasEdges", 2, (*systemClient).hasEdges},
 		{"Graph.CountEdges", 4, (*systemClient).countEdges},
+		{"series of edge counts", 1, (*systemClient).countEdgesByPeriod},
 		{"Graph.BatchCountEdges", 5, (*systemClient).batchCountEdges},
 		{"Graph.GetVertices", 4, (*systemClient).getVertices},
 		{"Graph.ListEdges", 3, (*systemClient).listEdges},
