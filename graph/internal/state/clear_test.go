@@ -280,7 +280,8 @@ func (jc *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 			jc.model[k] = edgelist.Edge{Time: max(jc.model[k].Time, mu.Time)}
 		}
 		events = append(events, func() {
-			if _, dst := k.Ends(); jc.routerState != nil {
+			if jc.routerState != nil {
+				_, dst := k.Ends()
 				mu.DstState = jc.routerState(dst)
 			}
 			jc.write(mu, rng.Intn(2) == 0)

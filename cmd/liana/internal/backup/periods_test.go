@@ -48,6 +48,18 @@ func addViews(n clitest.Endpoint, note int, period time.Time, delta int64, want 
 	}
 }
 
+// addViewsNow is like addViews for the present, which a deletion of the note cannot defeat.
+func addViewsNow(n clitest.Endpoint, note int, delta int64, want ...clitest.Series) {
+	n.T.Helper()
+	now := time.Now()
+	addViews(n, note, now, delta)
+
+	day := now.Add(westOffset).Truncate(24 * time.Hour).Add(-westOffset)
+	for _, series := range want {
+		series.Add(day, delta)
+	}
+}
+
 func putSchema(t *testing.T, n clitest.Endpoint, text string) {
 	t.Helper()
 	n.Run("schema put --yes " + clitest.WriteTempFile(t, text))
@@ -63,14 +75,16 @@ func TestUndoVertexRecoversPeriods(t *testing.T) {
 	addViews(n, 7, westDay(20), 20, want)
 	location := startBackups(t, n)
 	addViews(n, 7, westDay(2), 2, want)
-	addViews(n, 7, westDay(1), 1, want)
+	addViewsNow(n, 7, 1, want)
 	addViews(n, 8, westDay(1), 8)
+	wantOther := clitest.Series{}
+	addViewsNow(n, 9, 9, wantOther)
 
-	n.Run("vertex delete note:7 --wait")
-	n.Run("vertex delete note:8 --wait")
-	addViews(n, 7, westDay(1), 300, want)
-	addViews(n, 7, westDay(2), 5) // A period that returns to 0 has not been deleted by a client.
-	addViews(n, 7, westDay(2), -5)
+	for _, note := range []string{"note:7", "note:8", "note:9"} {
+		n.Run("vertex delete " + note + " --wait")
+	}
+	addViewsNow(n, 7, 300, want)
+	addViews(n, 7, westDay(2), 77) // The deletion defeats an older event.
 
 	for _, counters := range []uint64{4, 0} {
 		if got := runUndo(n, "vertex "+location+" note:7 --yes"); got.Counters != counters || got.Rejected > 0 {
@@ -81,6 +95,12 @@ func TestUndoVertexRecoversPeriods(t *testing.T) {
 		n.WantSeries("user", "1", "likes_received", clitest.Series{0: 1, westDay(3).UnixMicro(): 1})
 	}
 
+	// A period that returns to 0 has not been deleted by a client.
+	addViewsNow(n, 9, 5, wantOther)
+	addViewsNow(n, 9, -5, wantOther)
+	runUndo(n, "vertex "+location+" note:9 --yes")
+	n.WantSeries("note", "9", "views", wantOther)
+
 	// The second deletion removes the receipts, but the first one must not be undone twice.
 	first := jobEnd(n, "note:7")
 	n.Run("vertex delete note:7 --wait")
@@ -89,7 +109,7 @@ func TestUndoVertexRecoversPeriods(t *testing.T) {
 	n.WantSeries("note", "7", "views", want)
 
 	// A client's delete would have removed the lost periods too.
-	addViews(n, 8, westDay(0), 1)
+	addViewsNow(n, 8, 1)
 	n.Run("counter delete note:8 views")
 	n.Want("undo vertex "+location+" note:8 --yes", "error:.*nothing was recovered")
 	n.WantSeries("note", "8", "views", nil)
@@ -213,7 +233,7 @@ func TestRestoreToTimeReplaysPeriods(t *testing.T) {
 	views[2] = clitest.Series{}
 	n.Run("vertex delete note:3 --wait")
 	views[3] = clitest.Series{}
-	addViews(n, 3, westDay(5), 5, views[3])
+	addViews(n, 3, westDay(5), 5) // The deletion defeats an older event.
 	n.Run("edge delete user:1 published note:4")
 	n.Run("edge delete user:2 like note:5")
 	n.Run(fmt.Sprint("edge add user:2 like note:6 --upsert --time ", westDay(6).UnixMicro()))
@@ -222,7 +242,9 @@ func TestRestoreToTimeReplaysPeriods(t *testing.T) {
 	dailyViews := make([]clitest.Series, notes)
 	for note := range views {
 		dailyViews[note] = maps.Clone(views[note])
-		addViews(n, note, westDay(1), 7, views[note])
+		if note != 3 {
+			addViews(n, note, westDay(1), 7, views[note])
+		}
 		views[note] = clitest.Series{0: views[note][0]} // The change of the step discards the periods.
 	}
 	putSchema(t, n, strings.ReplaceAll(periodSchema, westDays, hours))
