@@ -26,6 +26,7 @@ type Reader struct {
 	tokenWaitTimeout time.Duration
 	maxStaleness     time.Duration
 	txns             sync.Pool // of *readTxn, so that a read does not allocate its buffers
+	newestTimes      sync.Pool // of *newestTimes
 }
 
 // forEachList opens each list and passes it to the callback. It returns one consistency token that

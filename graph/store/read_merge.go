@@ -113,8 +113,13 @@ func (m *listMerger) findSources(ctx context.Context) ([]*mergeSource, error) {
 		return m.selectSources(ctx, nil, 0)
 	}
 
-	newest := newestTimesPool.Get().(*newestTimes)
-	defer newestTimesPool.Put(newest)
+	pool := &m.tx.reader.newestTimes
+	newest, ok := pool.Get().(*newestTimes)
+	if !ok {
+		newest = new(newestTimes)
+	}
+	defer pool.Put(newest)
+
 	if err := newest.read(ctx, m); err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"slices"
-	"sync"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/view"
@@ -20,8 +19,6 @@ type newestTimes struct {
 	reader view.NewestReader
 	latest []int64 // the buffer of cutoff
 }
-
-var newestTimesPool = sync.Pool{New: func() any { return new(newestTimes) }}
 
 // mayCutOff reports whether the newest times of the lists can show that some of them do not reach the page. They say
 // nothing about the oldest edges, or about those with a label.

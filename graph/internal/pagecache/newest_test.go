@@ -56,10 +56,15 @@ func TestNewestBatchFindsEachHead(t *testing.T) {
 
 	for i := range heads {
 		k := Key{id: uint64(i)}
-		if time, known := b.Result(i); known != (i%3 != 0) || known && time != int64(i) {
-			t.Errorf("head %d: got the time %d, and known = %t", i, time, known)
+		time, known := b.Result(i)
+		if known != (i%3 != 0) {
+			t.Errorf("head %d: known = %t, want the opposite", i, known)
 		}
-		if c.WasRead(k, 0) != (i%3 != 0) {
+		if known && time != int64(i) {
+			t.Errorf("head %d: got the time %d", i, time)
+		}
+
+		if c.WasRead(k, 0) != known {
 			t.Errorf("head %d: it must count as read only if its time was found", i)
 		}
 		if _, known := c.Get(k, 0); !known {
