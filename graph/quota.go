@@ -124,7 +124,8 @@ func (s *Schema) validateQuota(field func(string) string, q *Quota) error {
 			"got %d; for a shorter period, use utc_offset_seconds", q.PeriodSeconds)
 	case !s.HasZoneOf(q):
 		return Invalidf(field("quota.time_zone"), "a time zone of the schema",
-			"the schema has no zone %.64q; list it there, as in `time_zones: [{name: Europe/Berlin}]`", q.TimeZone)
+			"the schema has no zone %.64q; spell it as the schema's time_zones does, or add its IANA name to that list",
+			q.TimeZone)
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func (s *Schema) seriesBase(opts SeriesOptions) (_ Calendar, err error) {
 	zone, ok := s.Zone(opts.TimeZone)
 	if !ok {
 		if zone, err = LoadZone(opts.TimeZone); err != nil {
-			return Calendar{}, Invalidf("time_zone", "an IANA name, such as Europe/Berlin",
+			return Calendar{}, Invalidf("time_zone", "an IANA name with its capitals, such as Europe/Berlin or UTC",
 				"unknown time zone %.64q", opts.TimeZone)
 		}
 	}
@@ -142,8 +142,10 @@ func (c *SeriesCalendar) checkBound(field string, t int64) error {
 	if p.Since == t {
 		return nil
 	}
-	return Invalidf(field, fmt.Sprintf("the start of a period, such as %s or %s", c.format(p.Since), c.format(p.Until)),
-		"%s is inside a period, whose count would be incomplete", c.format(t))
+
+	allowed := fmt.Sprintf("the start of a period, such as %s or %s; to read until now, omit the end",
+		c.format(p.Since), c.format(p.Until))
+	return Invalidf(field, allowed, "%s is inside a period, whose count would be incomplete", c.format(t))
 }
 
 // containing returns the period that contains t.

@@ -70,7 +70,8 @@ func LoadZone(name string) (*Zone, error) {
 }
 
 func unknownZoneError(name string) error {
-	return fmt.Errorf("unknown time zone %.64q (allowed: an IANA name, such as Europe/Berlin)", name)
+	return fmt.Errorf("unknown time zone %.64q (allowed: an IANA name with its capitals, such as Europe/Berlin; "+
+		"a fixed offset belongs in utc_offset)", name)
 }
 
 // ParseZone is the inverse of Zone.Offsets.

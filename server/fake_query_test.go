@@ -26,6 +26,8 @@ func (f *fakeBackend) IntersectMany(
 	return make([]query.ManyResult, len(q.Lists)), nil, f.read(ctx)
 }
 
+func (*fakeBackend) FeatureLevel() uint32 { return graph.CurrentFeatureLevel }
+
 func (f *fakeBackend) ListVia(ctx context.Context, _ graph.ReadOptions, _ query.ViaQuery) (query.ViaPage, error) {
 	return query.ViaPage{}, f.read(ctx)
 }

@@ -39,8 +39,9 @@ func ParseInt(name, text string) (int64, error) {
 	return n, nil
 }
 
-const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09) or a year in UTC, ` +
-	`microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
+const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09) or a year (in the time zone ` +
+	`of the metric, or else in UTC), microseconds since 1970, an integer with s, ms or us, now, ` +
+	`or relative (-1h, -30d, +1d)`
 
 // A timestamp in this range is ambiguous and must have a unit. Read as microseconds, it would be before
 // March 1973, so the user more likely meant seconds, milliseconds or a date such as 20130901.
