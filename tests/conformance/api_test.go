@@ -187,9 +187,9 @@ func testBatches(sc *scenario) {
 		a.wantError(invalid, "invalid", "INVALID_FIELD")
 		a.linearizable().want(a.edge("has", 3, "like", 1), response{})
 
-		badID := a.mutation("add", 4, "like", 1)
+		badID := a.mutation("add", 5, "like", 1)
 		badID.Dst = "note:x"
-		a.want(mutate(badID, a.mutation("add", 4, "like", 1)),
+		a.want(mutate(badID, a.mutation("add", 5, "like", 1)),
 			response{Failed: true, Results: []string{"INVALID_FIELD", "CHANGED"}})
 
 		// This batch is too large for a multiplexed stream.

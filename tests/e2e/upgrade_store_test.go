@@ -19,7 +19,7 @@ const upgradeWrites = 3000
 func TestUpgradeLoadHasEveryOption(t *testing.T) { simulate(t, testUpgradeLoadHasEveryOption) }
 
 func testUpgradeLoadHasEveryOption(t *testing.T) {
-	d := startDaemon(t, t.TempDir(), "--schema", testenv.WriteFile(t, "schema.yaml", upgradeSchema))
+	d := startDaemon(t, t.TempDir(), "--schema", testenv.WriteFile(t, "schema.yaml", upgradeSchema+upgradeZones))
 	w := newOptionWriter(d)
 	for range upgradeWrites {
 		w.write(d)

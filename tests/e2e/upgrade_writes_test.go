@@ -46,6 +46,9 @@ edges:
   - {name: pinned, from: user, to: note, max_out_degree: 1}
 `
 
+// upgradeZones extends upgradeSchema at feature level 2.
+const upgradeZones = "time_zones: [{name: Europe/Berlin}]\n"
+
 // upgradeEdgeTypes maps each edge type of upgradeSchema to the type of its destination.
 var upgradeEdgeTypes = map[string]string{
 	"like": "note", "published": "note", "follow": "user", "friend": "user", "reaction": "note", "rating": "note",
@@ -316,7 +319,11 @@ func (w *optionWriter) increment() *pb.Increment {
 }
 
 func (w *optionWriter) quota() *pb.Quota {
-	return sometimes(w, 6, &pb.Quota{Name: "daily", Limit: 4, PeriodSeconds: 86400, UtcOffsetSeconds: 3600})
+	quota := &pb.Quota{Name: "daily", Limit: 4, PeriodSeconds: 86400, UtcOffsetSeconds: 3600}
+	if w.oneIn(8) {
+		quota.UtcOffsetSeconds, quota.TimeZone = 0, "Europe/Berlin" // It needs upgradeZones.
+	}
+	return sometimes(w, 6, quota)
 }
 
 func (w *optionWriter) conditions() []*pb.Condition {

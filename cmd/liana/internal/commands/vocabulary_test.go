@@ -18,6 +18,7 @@ import (
 var sharedMeanings = map[string]string{
 	"after":           "the exclusive lower bound of the time of a mistake",
 	"all":             "act on every item instead of the default selection",
+	"by-period":       "a value for each period instead of their sum",
 	"columns":         "the roles of the source's columns",
 	"dry-run":         "show what would happen, and change nothing",
 	"duplicates":      "which of several rows for one edge or counter wins",
@@ -42,6 +43,7 @@ var sharedMeanings = map[string]string{
 	"temp-dir":        "the directory for temporary files",
 	"through":         "the inclusive upper bound of the time of a mistake",
 	"time":            "the time of an edge, of its deletion or of an increment",
+	"time-zone":       "the zone of dates that name none",
 	"token":           "a consistency token",
 	"until":           "the exclusive upper bound of the times of edges or increments",
 	"until-caught-up": "exit after the changes that already exist",
