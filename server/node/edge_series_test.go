@@ -31,7 +31,7 @@ func TestEdgeSeries(t *testing.T) {
 	var edges []*pb.Edge
 	var token string
 	for i := range 200 {
-		// Many edges lie on the start of an hour, or just before it.
+		// Many edges fall on the start of an hour, or just before it.
 		at := march(28).Add(time.Duration(rng.IntN(7*24))*time.Hour).UnixMicro() - rng.Int64N(2)
 		dst := &pb.Vertex{Type: []string{"note", "comment"}[rng.IntN(2)], Id: strconv.Itoa(i)}
 		label := []string{"up", "down"}[rng.IntN(2)]
