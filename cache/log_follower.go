@@ -197,7 +197,8 @@ func (f *LogFollower) runRound(ctx context.Context, shard *graph.ShardDescriptor
 	round.History = head.History
 	round.lastChanges = make([]graph.Position, shard.Last-shard.First+1)
 
-	// If two rounds read the log at once, a busy vertex would change again before the observer had finished with it.
+	// Only one round reads a shard's log at a time. A second one would record later changes of a busy vertex while the
+	// observer reloads that vertex for the first. The reloaded counts would then always be rejected as outdated.
 	if !f.inRound[shard.Shard].CompareAndSwap(false, true) {
 		return f.askLeader(ctx, shard, round)
 	}

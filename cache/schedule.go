@@ -27,7 +27,8 @@ const slotsPerGroup = 16
 
 // MarkRead keeps the shard of a slot followed.
 func (f *LogFollower) MarkRead(slot graph.Slot, now Moment) {
-	// The time is rarely written, so that the cores can share its cache line.
+	// Every read calls MarkRead. It stores the time at most once per round, because each store invalidates the cache
+	// line on all other cores.
 	lastRead := &f.lastRead[slot/slotsPerGroup]
 	age := now - Moment(lastRead.Load())
 	if age <= Moment(f.bound/roundsPerBound) {

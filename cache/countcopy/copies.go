@@ -123,7 +123,8 @@ func (c *Copies) Run(ctx context.Context, onMismatch func(graph.Vertex)) {
 	workers.Wait()
 }
 
-// currentPlans returns the plans that fit the schema. The caller must not modify the map.
+// currentPlans returns which counts are copied of each vertex type. It compiles the plans again if the schema has
+// changed. The caller must not modify the map.
 func (c *Copies) currentPlans() map[graph.VertexType]*store.CopyPlan {
 	if set := c.plans.Load(); set.schema == c.meta.Schema() {
 		return set.byType

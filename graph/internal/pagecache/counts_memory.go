@@ -48,7 +48,8 @@ func (c *Cache) change(group *countsGroup, key Key, f func(*countsTable) *counts
 	}
 }
 
-// tablesOf calls f with the place of each table of a slot. It requires the lock of the slot.
+// tablesOf calls f with each table of a slot, and with the pointer through which f may replace it. It requires the lock
+// of the slot.
 func (c *Cache) tablesOf(slot graph.Slot, f func(place *atomic.Pointer[countsTable], t *countsTable)) {
 	for _, field := range c.allFields() {
 		if t := field.table(slot); t != nil && field.index == 0 { // The first field stands for its group.
