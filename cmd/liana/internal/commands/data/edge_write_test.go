@@ -50,7 +50,7 @@ edges:
 
 			{"edge add user:3 friend user:5 --quota q=1/1d", 1, "symmetric"},
 			{"counter incr --key days 6 --quota q=5/1d@Asia/Tokyo", 1, `T15:00:00Z`},
-			{"edge add user:3 like note:1 --quota q=1/1d@Europe/Paris", 1, "as in `time_zones: ["},
+			{"edge add user:3 like note:1 --quota q=1/1d@Europe/Paris", 1, "add its IANA name to that list"},
 			{"edge add user:3 like note:1 --quota q=1/1h@Asia/Tokyo", 1, "whole days"},
 			{"edge add user:3 like note:1 --quota q=0/1d", 1, "field: quota.limit"},
 			{"edge add user:3 like note:1 --quota q=1/367d", 1, "field: quota.period_seconds"},
