@@ -104,7 +104,7 @@ func Combine(
 	case Intersect:
 		more, err = c.intersect(ctx)
 	case Difference:
-		more, err = c.probe(ctx, c.budget)
+		more, err = c.subtract(ctx)
 	case Union:
 		more, err = c.merge(ctx)
 	}
@@ -159,6 +159,22 @@ func (p *pageBuilder) lengths(ctx context.Context) ([]uint64, error) {
 	return append(a, b...), err
 }
 
+// maxEdgesB returns how many edges scanB reads. They must fit in one read, and leave one edge of the budget so that
+// the page advances even if B has grown.
+func (p *pageBuilder) maxEdgesB() int { return min(p.budget-1, graph.MaxRunEdges) }
+
+// isShortB reports whether B is shorter than A, and whether scanB can read all of it.
+func (p *pageBuilder) isShortB(lengths []uint64) bool {
+	return lengths[1] < min(lengths[0], uint64(p.maxEdgesB()))
+}
+
+// scanB reads B from its start, and reports whether it has more edges than the page may read.
+func (p *pageBuilder) scanB(ctx context.Context) (edges []listEntry, truncated bool, err error) {
+	edges, truncated, err = p.scan(ctx, &p.b, nil, p.maxEdgesB())
+	p.budget -= len(edges)
+	return edges, truncated, err
+}
+
 // intersect computes a page of an intersection, and reports whether more members may follow.
 func (p *pageBuilder) intersect(ctx context.Context) (more bool, err error) {
 	lengths, err := p.lengths(ctx)
@@ -166,8 +182,7 @@ func (p *pageBuilder) intersect(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 
-	// B must fit in one read, and leave one edge of the budget so that the page advances even if B has grown.
-	if lengths[1] >= min(lengths[0], uint64(p.budget-1), graph.MaxRunEdges) {
+	if !p.isShortB(lengths) {
 		return p.probe(ctx, p.budget)
 	}
 
@@ -181,11 +196,10 @@ func (p *pageBuilder) intersect(ctx context.Context) (more bool, err error) {
 		}
 	}
 
-	edgesB, truncated, err := p.scan(ctx, &p.b, nil, min(p.budget-1, graph.MaxRunEdges))
+	edgesB, truncated, err := p.scanB(ctx)
 	if err != nil {
 		return false, err
 	}
-	p.budget -= len(edgesB)
 	if truncated { // B has grown since it was counted, and its unread edges may match the newest edges of A.
 		return p.probe(ctx, p.budget)
 	}
@@ -197,16 +211,31 @@ func (p *pageBuilder) intersect(ctx context.Context) (more bool, err error) {
 	return p.addMembers(newestFirst(found[0], p.from), timesOf(edgesB)), nil
 }
 
-// These are the numbers of edges that probe reads in its first request and in each later one.
+// A scan of A first reads a few edges for each member that it needs, and then more with each request. Its work thus
+// follows the part of A that has the members.
 const (
-	firstProbeEdges = 1000
-	laterProbeEdges = 8000
+	probeEdgesPerMember = 4
+	probeGrowth         = 8
+	firstProbeEdges     = 1000 // the most edges in the first request
+	laterProbeEdges     = 8000 // the most edges in any other
 )
+
+// firstProbe returns the number of edges in the first request of a scan that looks for the given number of members.
+// A scan that counts needs all of them.
+func firstProbe(members int, counts bool) int {
+	if counts {
+		return laterProbeEdges
+	}
+	return min(probeEdgesPerMember*(members+1), firstProbeEdges)
+}
+
+// nextProbe returns the number of edges in the request that follows one for n edges.
+func nextProbe(n int) int { return min(probeGrowth*n, laterProbeEdges) }
 
 // probe scans A and checks whether each of its vertices is also in B. It stops when the page is full or it has
 // read limit edges, and reports whether A has more edges.
 func (p *pageBuilder) probe(ctx context.Context, limit int) (more bool, err error) {
-	for n := firstProbeEdges; ; n = laterProbeEdges {
+	for n := firstProbe(p.q.PageSize, p.q.CountOnly); ; n = nextProbe(n) {
 		edges, more, err := p.scan(ctx, &p.a, p.from, min(n, limit))
 		if err != nil {
 			return false, err

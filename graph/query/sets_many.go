@@ -209,8 +209,8 @@ func lastEdge(edges []listEntry) *listEntry {
 // the lists at the given indexes. Each lookup costs one edge of the budget. It overwrites indexes.
 func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	var from *listEntry
-	for {
-		edges, more, err := m.scan(ctx, &m.a, from, m.probeSize(len(indexes), from == nil))
+	for n := firstProbe(m.q.Limit, m.q.IncludeCounts); ; n = nextProbe(n) {
+		edges, more, err := m.scan(ctx, &m.a, from, min(n, m.maxProbe(len(indexes))))
 		if err != nil {
 			return err
 		}
@@ -236,13 +236,13 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	}
 }
 
-// probeSize returns how many edges of A the next round looks up in each of the given number of lists.
-func (m *multiIntersection) probeSize(lists int, isFirst bool) int {
+// maxProbe returns how many edges of A the next round may look up in each of the given number of lists.
+func (m *multiIntersection) maxProbe(lists int) int {
 	share := m.budget / lists
-	if isFirst && lists > 1 && !m.q.IncludeCounts {
+	if lists > 1 && !m.q.IncludeCounts && 2*m.budget > m.q.MaxEdges {
 		share /= 2 // The lists that fill early must have something left to give to the others.
 	}
-	return max(1, min(share, laterProbeEdges, graph.MaxSearches/lists))
+	return max(1, min(share, graph.MaxSearches/lists))
 }
 
 // probe looks up edges of A in the lists at the given indexes, and adds the matches to their results.

@@ -231,7 +231,7 @@ func TestIntersectionScansCheaperList(t *testing.T) {
 	}{
 		{a: long, b: short, scannedOfB: 10},
 		{a: short, b: long, scannedOfA: 10},
-		{a: long, b: newest, scannedOfA: 1000},
+		{a: long, b: newest, scannedOfA: 24},
 		{a: long, b: oldest, scannedOfA: 1500, scannedOfB: 1500},
 		{a: long, b: oldest, maxEdges: 2000, scannedOfA: 499, scannedOfB: 1500},
 	} {
