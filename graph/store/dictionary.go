@@ -1,19 +1,25 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/pointread"
 )
 
 // LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown or erased string
 // yields the ID of StringID.Placeholder.
 func (r *Reader) LookupIDs(ctx context.Context, opts graph.ReadOptions, ids []graph.StringID, internal []uint64) error {
-	return readDictionary(ctx, r, opts, ids, graph.StringID.Slot, func(i int, v *view.View) error {
-		vertex, row, err := codec.FindStringID(ids[i], v.StringIDRow)
+	return readDictionary(ctx, r, opts, ids, graph.StringID.Slot, func(i int, v *view.View, rows kv.Reader) error {
+		vertex, row, err := codec.FindStringID(ids[i], func(x graph.Vertex) (codec.StringIDRow, error) {
+			return v.StringIDRow(rows, x)
+		})
 		mustIntern := ids[i].ForWrite && row.IsRetired()
 		if row.Text() == "" || mustIntern {
 			vertex = ids[i].Placeholder()
@@ -27,20 +33,24 @@ func (r *Reader) LookupIDs(ctx context.Context, opts graph.ReadOptions, ids []gr
 func (r *Reader) LookupStrings(
 	ctx context.Context, opts graph.ReadOptions, vertices []graph.Vertex, texts []string,
 ) error {
-	return readDictionary(ctx, r, opts, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
+	return readDictionary(ctx, r, opts, vertices, graph.SlotOf, func(i int, v *view.View, rows kv.Reader) error {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {
 			return fmt.Errorf(
 				"the request uses an outdated schema and refers to a vertex type that has been dropped: %w",
 				graph.ErrNotFresh)
 		}
-		texts[i], err = v.StringID(vertices[i])
+
+		row, err := v.StringIDRow(rows, vertices[i])
+		texts[i] = row.Text()
 		return err
 	})
 }
 
+// readDictionary calls read with the index of each item, the view of its slot, and a reader of that view's snapshot.
+// It visits the items in the order of their slots, which is nearly that of their rows.
 func readDictionary[T any](
 	ctx context.Context, r *Reader, opts graph.ReadOptions, items []T, slotOf func(T) graph.Slot,
-	read func(int, *view.View) error,
+	read func(i int, v *view.View, rows kv.Reader) error,
 ) error {
 	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
 		return err
@@ -49,12 +59,26 @@ func readDictionary[T any](
 	tx := r.newReadTxn(opts, nil)
 	defer tx.close()
 
+	type visit struct {
+		slot  graph.Slot
+		index int
+	}
+	visits := make([]visit, len(items))
 	for i, item := range items {
-		v, err := tx.slotView(ctx, slotOf(item), graph.HotKey{})
-		if err == nil {
-			err = read(i, v)
-		}
+		visits[i] = visit{slotOf(item), i}
+	}
+	slices.SortFunc(visits, func(a, b visit) int { return cmp.Compare(a.slot, b.slot) })
+
+	var rows pointread.Reader
+	defer rows.Close()
+	for _, next := range visits {
+		v, err := tx.slotView(ctx, next.slot, graph.HotKey{})
 		if err != nil {
+			return err
+		}
+
+		rows.Use(v.Snapshot)
+		if err := read(next.index, v, &rows); err != nil {
 			return err
 		}
 	}

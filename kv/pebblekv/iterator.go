@@ -1,6 +1,7 @@
 package pebblekv
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -43,6 +44,11 @@ func (i *iterator) SeekGE(key []byte) bool { return i.ready() && i.it.SeekGE(orF
 func (i *iterator) SeekLT(key []byte) bool { return i.ready() && i.it.SeekLT(orFirstKey(key)) }
 func (i *iterator) Next() bool             { return i.ready() && i.it.Valid() && i.it.Next() }
 func (i *iterator) Prev() bool             { return i.ready() && i.it.Valid() && i.it.Prev() }
+
+// Find implements pointread.Finder. The comparer has no suffixes, so the prefix of a key is all of it.
+func (i *iterator) Find(key []byte) bool {
+	return i.ready() && i.it.SeekPrefixGE(orFirstKey(key)) && bytes.Equal(i.it.Key(), key)
+}
 
 func (i *iterator) Key() []byte {
 	if i.err != nil || !i.it.Valid() {

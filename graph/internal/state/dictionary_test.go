@@ -43,7 +43,8 @@ func (m dictionaryMachine) intern(at int64, text string) graph.Vertex {
 
 func (m dictionaryMachine) wantRow(v graph.Vertex, want codec.StringIDRow) {
 	m.t.Helper()
-	if got, err := m.Views().Peek().StringIDRow(v); err != nil || got != want {
+	current := m.Views().Peek()
+	if got, err := current.StringIDRow(current.Snapshot, v); err != nil || got != want {
 		m.t.Errorf("got the row %q and the error %v, want %q", got, err, want)
 	}
 }
