@@ -192,7 +192,7 @@ func TestMigrateTableOfDailyViews(t *testing.T) {
 			verify().Prints(t, 0, "3 counters", "no differences")
 
 			s.exec("root", "shop", "UPDATE daily SET n = 15 WHERE id = 2")
-			verify().Prints(t, 1, "note:7 views in the period "+eastDay(7).UTC().Format(time.RFC3339))
+			verify().Prints(t, 1, "note:7 views in the period "+eastDate(7)+"T00:00:00+08:00")
 			runImport(source).Prints(t, 0, "created 0 + overwritten 1 + existing 2")
 			want[eastDay(7).UnixMicro()] = 15
 			n.WantSeries("note", "7", "views", want)

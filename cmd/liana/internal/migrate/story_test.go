@@ -3,6 +3,7 @@ package migrate_test
 import (
 	"cmp"
 	"database/sql"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -251,12 +252,21 @@ const (
 )
 
 func (s *story) repair() {
-	out, err := s.try(storyRepair, "--yes")
-	if strings.Contains(out, "add --trust-source") { // The tables are small, and the application is busy.
-		out, err = s.try(storyRepair, "--yes", "--trust-source")
-	}
-	if err != nil {
-		s.Fatalf("the repair failed: %v\n%s", err, out)
+	for attempt := 1; ; attempt++ {
+		out, err := s.try(storyRepair, "--yes")
+		if strings.Contains(out, "add --trust-source") { // The tables are small, and the application is busy.
+			out, err = s.try(storyRepair, "--yes", "--trust-source")
+		}
+		if err == nil {
+			return
+		}
+
+		// Each step deletes a note. The guide says to repeat a repair that has met such a deletion.
+		exit, ok := errors.AsType[*exec.ExitError](err)
+		metDeletion := ok && exit.ExitCode() == cli.ExitPartial && strings.Contains(out, "unhidden or deleted")
+		if !metDeletion || attempt == 2 {
+			s.Fatalf("the repair failed: %v\n%s", err, out)
+		}
 	}
 }
 
