@@ -187,6 +187,7 @@ func (u *unaryCall) end(resp any, err error, panicked any) error {
 	elapsed := time.Since(u.start)
 	u.series.observe(status.Code(err), elapsed)
 	c.metrics.observeBatch(resp)
+	c.noteCall(u.policy, elapsed)
 	if c.isSlow(elapsed) && isLianaMethod(u.method) {
 		from := peerAddr(u.ctx)
 		c.logSlow(u.method, u.caller, func() string { return from }, elapsed, u.trace,

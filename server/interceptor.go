@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/kv/background"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/footprint"
@@ -34,6 +35,7 @@ type interceptor struct {
 	tracer        calltrace.Tracer // nil if tracing is disabled
 	log           *slog.Logger
 	metrics       *callMetrics
+	callers       *background.Callers
 	authenticator *auth.Authenticator
 	methods       methodTable
 	audit         *auditLog
@@ -79,6 +81,7 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 		slowThreshold: cfg.SlowCallThreshold,
 		log:           log,
 		metrics:       m,
+		callers:       background.NewCallers(),
 		stopping:      ctx,
 		stop:          cancel,
 		authenticator: authenticator,
@@ -255,8 +258,18 @@ func (c *interceptor) finishCall(ctx context.Context, method string, start time.
 	if err != nil {
 		err = c.status(ctx, method, err)
 	}
-	c.metrics.series(method).observe(status.Code(err), time.Since(start))
+
+	elapsed := time.Since(start)
+	c.metrics.series(method).observe(status.Code(err), elapsed)
+	c.noteCall(c.methods.policy(method), elapsed)
 	return err
+}
+
+// noteCall lets background work slow down for a call that has read data. Replicas note writes when they apply them.
+func (c *interceptor) noteCall(policy methodPolicy, elapsed time.Duration) {
+	if policy.class == pb.MethodPolicy_QUERY {
+		c.callers.NoteRead(elapsed)
+	}
 }
 
 // startTrace starts recording how long each step of a call takes. It returns a nil trace if both

@@ -59,6 +59,7 @@ func (c *interceptor) traceRESPBatch(
 		endSpan()
 		elapsed := time.Since(start)
 		c.metrics.respBatches.observe(codes.OK, elapsed)
+		c.callers.NoteRead(elapsed)
 		if c.isSlow(elapsed) {
 			c.logSlow("resp "+first, caller, from.String, elapsed, trace, "commands", commands)
 		}

@@ -233,7 +233,7 @@ func testLikesReceived(t *testing.T, likes []graph.Mutation) {
 // A derived counter is added during writes. Its backfill resumes after a restart.
 func TestBackfillResumesAfterRestart(t *testing.T) {
 	t.Parallel()
-	node := storetest.NewNode(t, true, nil)
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.JobEdgesPerSecond = 5000 })
 	notes := testscale.LowerForShort(3000, 600)
 	ms := make([]graph.Mutation, 0, 2*notes)
 	for n := uint64(1); n <= uint64(notes); n++ {

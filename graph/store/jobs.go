@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -22,22 +23,32 @@ const (
 	// fanOutInterval is how long the changes of a metric are collected before they are sent to derived counters.
 	fanOutInterval = time.Second
 
-	// A step processes at most maxEdgesPerStep edges of each vertex, and about sharedStepFactor times as many in
-	// total. It counts toward the rate limit only once, because its vertices share a Raft entry and a write to the
-	// store.
+	// jobFloor is the rate in edges per second to which jobs slow down for callers.
+	jobFloor = 5_000
+	// longListShare is the part of the time that the jobs of a long list of vertices may take beside callers. The
+	// alternative is batches of deletes, which do not rest at all.
+	longListShare = 0.8
+
+	// These are the sizes of steps beside callers.
+	smallJobStep      = 32  // edges of one vertex
+	smallBackfillStep = 128 // vertices whose amounts or values are sent
+	smallPurgeStep    = 128 // lists and rows that are deleted
+	// largeStep is the size of those steps without callers. All feature levels apply a job step of this size in full.
+	largeStep = codec.MaxStepEdges
+
+	// A step of many vertices processes about sharedStepFactor times as many edges as a step of one, up to
+	// maxSharedStep. It counts toward the rate limit only once, because its vertices share a Raft entry and a write to
+	// the store.
 	sharedStepFactor = 32
+	maxSharedStep    = smallJobStep * sharedStepFactor
 	vertexStepEdges  = 2 // what opening the lists of a vertex counts toward that total
 
-	maxEdgesPerStep      = 32        // kept small, because client writes queue behind a job step
-	minStepsPerSecond    = 20        // at a low rate limit, steps get smaller instead of less frequent
-	maxJobsPerCommand    = 256       // jobs that one command starts or ends
-	maxJobBacklogBytes   = 256 << 10 // jobs pause if an outbox backlog to or from their shard exceeds this
-	backfillSumsPerStep  = 128       // maximum vertices whose edge counts one backfill step sends
-	backfillScansPerStep = 2048      // maximum vertices that one backfill step scans
-	fanOutStepEdges      = 32        // what one step of a fan-out counts toward the rate limit
-	purgeKeysPerStep     = 128       // maximum lists and rows that one purge step deletes
-	purgeScansPerStep    = 8192      // maximum rows that one purge step scans
-	discardScansPerStep  = 8192      // maximum rows that one step of aborting a bulk load scans
+	minStepsPerSecond   = 20   // at a low rate limit, steps get smaller instead of less frequent
+	maxJobsPerCommand   = 256  // jobs that one command starts or ends
+	backfillScanFactor  = 16   // maximum vertices that a backfill step scans for each one that it may send
+	fanOutStepEdges     = 32   // what one step of a fan-out counts toward the rate limit
+	purgeScansPerStep   = 8192 // maximum rows that one purge step scans
+	discardScansPerStep = 8192 // maximum rows that one step of aborting a bulk load scans
 
 	// markDelayMargin is added to the time for which other nodes may miss a new vertex job. It covers
 	// the time until followers learn of a commit, and differences between the speeds of clocks.
@@ -48,13 +59,14 @@ const (
 // or computing a new derived counter. Each step is a Raft command that includes its starting
 // cursor, so a lost or repeated step is harmless. A new leader needs none of the worker's state.
 type jobWorker struct {
-	replicas       *replica.Set
-	edgesPerSecond int
-	hasPeers       func() bool
-	markDelay      time.Duration // time after which all nodes know of a new vertex job
-	log            *slog.Logger
+	replicas  *replica.Set
+	policy    background.Policy
+	hasPeers  func() bool
+	markDelay time.Duration // time after which all nodes know of a new vertex job
+	log       *slog.Logger
 
-	pass    int // counts loop iterations, to select a shard's jobs round-robin
+	pace    background.Pace // of the current pass
+	pass    int             // counts loop iterations, to select a shard's jobs round-robin
 	waits   map[jobID]*jobWait
 	barrier outboxBarrier
 	trimmer periodTrimmer
@@ -85,7 +97,7 @@ type jobWait struct {
 func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, transport *replica.Transport) *jobWorker {
 	w := &jobWorker{
 		replicas:       replicas,
-		edgesPerSecond: cfg.JobEdgesPerSecond,
+		policy:         background.Policy{Callers: cfg.Callers, Floor: jobFloor, Limit: int64(cfg.JobEdgesPerSecond)},
 		log:            cfg.Logger,
 		waits:          map[jobID]*jobWait{},
 		hasPeers:       cfg.HasPeers,
@@ -107,6 +119,7 @@ func (w *jobWorker) run(ctx context.Context) {
 		edges := 0
 		pending := false
 		w.hasLongList = false
+		w.pace = paceFor(w.policy, longestBacklog(w.replicas.All()...))
 		for _, r := range w.replicas.All() {
 			r.Views.Checkpoint.Expire()
 			n, more := w.step(ctx, r)
@@ -120,14 +133,10 @@ func (w *jobWorker) run(ctx context.Context) {
 		delay := jobIdleInterval
 		switch {
 		case edges > 0:
-			elapsed := time.Since(start)
-			// Stay below the rate limit, and work at most half of the time. A long list of vertices may use four
-			// fifths, because the alternative is batches of deletes, which do not rest at all.
-			rest := elapsed
 			if w.hasLongList {
-				rest /= 4
+				w.pace.Share = max(w.pace.Share, longListShare)
 			}
-			delay = max(rest, time.Duration(edges)*time.Second/time.Duration(w.edgesPerSecond)-elapsed)
+			delay = w.pace.Rest(edges, time.Since(start))
 		case pending:
 			delay = jobBlockedInterval
 		}
@@ -178,17 +187,18 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		w.waits[id].pass = w.pass
 	}
 
-	if w.isBacklogged(r) {
+	if backlogOf(w.replicas, r) > maxJobBacklogBytes {
 		return edges, true
 	}
 
 	edges += w.continueFanOuts(ctx, r, v.FanOuts)
 
-	backfill, ok, err := v.NextBackfill(backfillSumsPerStep, backfillScansPerStep)
+	sums := w.pace.Step(smallBackfillStep, largeStep)
+	backfill, ok, err := v.NextBackfill(sums, sums*backfillScanFactor)
 	if err != nil {
 		w.log.Error("failed to backfill a derived counter", "shard", r.ID, "error", err)
 	} else if ok && applyStep(ctx, r, backfill.Encode()) {
-		edges += backfillSumsPerStep
+		edges += sums
 	}
 
 	if len(v.Jobs) == 0 {
@@ -200,6 +210,14 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	return edges + w.advanceJobs(ctx, r, v), true
 }
 
+// stepSize returns the size of a step that has the given size beside callers, unless the rate limit is low.
+func (w *jobWorker) stepSize(small int) int {
+	if w.pace.Rate > 0 {
+		small = min(small, max(1, int(w.pace.Rate/minStepsPerSecond)))
+	}
+	return w.pace.Step(small, largeStep)
+}
+
 // announce logs some values of a derived counter that has become complete. It returns the number of edges to charge to
 // the rate limit.
 func (w *jobWorker) announce(ctx context.Context, r *replica.Replica, v *view.View) int {
@@ -207,7 +225,8 @@ func (w *jobWorker) announce(ctx context.Context, r *replica.Replica, v *view.Vi
 		return 0
 	}
 
-	step, err := v.NextAnnouncement(backfillSumsPerStep, backfillScansPerStep)
+	values := w.pace.Step(smallBackfillStep, largeStep)
+	step, err := v.NextAnnouncement(values, values*backfillScanFactor)
 	if err != nil {
 		w.log.Error("failed to log the values of a derived counter", "shard", r.ID, "error", err)
 		return 0
@@ -239,7 +258,7 @@ func (w *jobWorker) advanceJobs(ctx context.Context, r *replica.Replica, v *view
 	// Each pass starts at another job, so that none has to wait for the others to finish.
 	first := rand.IntN(len(v.Jobs))
 	jobs := slices.Concat(v.Jobs[first:], v.Jobs[:first])
-	n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
+	n := w.stepSize(smallJobStep)
 
 	var steps []codec.JobStep
 	for _, job := range chooseScans(jobs, n) {
@@ -292,7 +311,7 @@ func chooseScans(jobs []*codec.RunningJob, n int) (chosen []*codec.RunningJob) {
 		}
 	}
 
-	limit := n * sharedStepFactor
+	limit := min(n*sharedStepFactor, maxSharedStep)
 	total := 0
 	for _, job := range jobs {
 		if total >= limit {
@@ -319,7 +338,7 @@ func (w *jobWorker) purge(ctx context.Context, r *replica.Replica, v *view.View)
 	if v.Purge == nil {
 		return 0
 	}
-	step, err := v.NextPurge(min(purgeKeysPerStep, max(1, w.edgesPerSecond/minStepsPerSecond)), purgeScansPerStep)
+	step, err := v.NextPurge(w.stepSize(smallPurgeStep), purgeScansPerStep)
 	if err != nil {
 		w.log.Error("failed to delete the data of dropped types", "shard", r.ID, "error", err)
 	} else if applyStep(ctx, r, step.Encode()) {
@@ -353,22 +372,6 @@ func applyStep(ctx context.Context, r *replica.Replica, cmd []byte) bool {
 		_, err = p.Wait(ctx)
 	}
 	return err == nil
-}
-
-// isBacklogged reports whether any queue of cross-shard updates on this node, to or from r's shard,
-// exceeds maxJobBacklogBytes.
-func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
-	for _, from := range w.replicas.All() {
-		for _, stream := range from.Outbox.Streams() {
-			if from != r && stream.To() != r.ID {
-				continue
-			}
-			if bytes, _ := stream.Backlog(time.Now()); bytes > maxJobBacklogBytes {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // chooseEnds returns the ends of the first jobs that have scanned all their edge lists and may end.

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/background"
 )
 
 // A Reader serves reads from the local replicas. Methods that take ReadOptions return a consistency
@@ -23,6 +24,7 @@ type Reader struct {
 	replicas         *replica.Set
 	transport        *replica.Transport
 	rankings         *ranking.Service
+	callers          *background.Callers
 	tokenWaitTimeout time.Duration
 	maxStaleness     time.Duration
 	txns             sync.Pool // of *readTxn, so that a read does not allocate its buffers

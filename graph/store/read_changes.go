@@ -14,6 +14,10 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
+// maxReaderLag is the number of positions by which a reader of a change log may be behind before background work slows
+// down for it. A job at full speed takes about a second to add that many.
+const maxReaderLag = 1 << 16
+
 // ChangeBounds returns the range of committed changes in the local change log of a shard.
 func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	v, err := r.replicas.CurrentView(id)
@@ -106,6 +110,9 @@ func (r *Reader) changeRows(
 		return out, nil
 	}
 
+	if v.Position-req.After > maxReaderLag {
+		r.callers.NoteLag()
+	}
 	if out.Rows, out.Through, err = v.ChangeRows(ctx, req.After); errors.Is(err, kv.ErrCorruption) {
 		err = v.Publisher().Fail(err)
 	}

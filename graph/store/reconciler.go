@@ -12,8 +12,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -24,6 +24,7 @@ const (
 	idleInterval         = 500 * time.Millisecond
 	expiryInterval       = time.Second
 	expiryRetryInterval  = 100 * time.Millisecond // delay while an outbox is backlogged
+	idleExpiryInterval   = 100 * time.Millisecond // how often a node without callers looks for edges that are due
 )
 
 // reconciler applies this node's schema and configuration to the shards that the node leads. It
@@ -33,6 +34,7 @@ type reconciler struct {
 	replicas      *replica.Set
 	nodeID        string
 	log           *slog.Logger
+	callers       *background.Callers
 	initialShards int
 	retention     graph.Retention
 	logReaders    func(shard uint32) (LogReaders, bool) // may be nil
@@ -113,7 +115,7 @@ func (c *reconciler) syncOwners(r *replica.Replica) {
 // runExpiry proposes a command when edges, counters, request IDs or change log rows are due to expire.
 // An idle shard would otherwise keep them, because its state changes only with log entries.
 func (c *reconciler) runExpiry(ctx context.Context) {
-	for next := time.Now().Add(expiryInterval); wait.Sleep(ctx, time.Until(next)) == nil; {
+	for next := time.Now().Add(expiryInterval); c.awaitSweep(ctx, next) == nil; {
 		next = time.Now().Add(expiryInterval)
 		now := c.meta.NowMicros()
 
@@ -129,13 +131,28 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 
 			// If the log is far ahead, either it or the cluster time is wrong. Deleting can wait for the operator.
 			if due && r.LogAhead() == 0 {
-				sweeps.Go(func() { r.RecordSweep(sweepExpired(ctx, r, next), expiryInterval, now) })
+				sweeps.Go(func() { r.RecordSweep(c.sweepExpired(ctx, r, next), expiryInterval, now) })
 			} else {
 				r.RecordSweep(false, expiryInterval, now)
 			}
 		}
 		sweeps.Wait()
 	}
+}
+
+// awaitSweep waits until the given time, or until edges are due and no caller is waiting. It returns the error of ctx.
+func (c *reconciler) awaitSweep(ctx context.Context, until time.Time) error {
+	hasDueEdges := func(r *replica.Replica) bool {
+		v := r.Views.Peek()
+		return v != nil && r.Views.IsLeader() && v.NextEdgeExpiry <= c.meta.NowMicros()
+	}
+
+	for wait.Sleep(ctx, min(time.Until(until), idleExpiryInterval)) == nil && time.Now().Before(until) {
+		if !c.callers.AreWaiting() && slices.ContainsFunc(c.replicas.All(), hasDueEdges) {
+			break
+		}
+	}
+	return ctx.Err()
 }
 
 // runWriteBack writes the unwritten changes of idle replicas to the store. That frees their memory
@@ -159,8 +176,9 @@ func (c *reconciler) runWriteBack(ctx context.Context) {
 
 // sweepExpired removes expired rows until none remain or the deadline passes, and reports whether edges are
 // behind schedule. It proposes one small command at a time, so that client writes are not delayed. Deleting
-// edges costs much more than deleting other rows, so it takes at most half of the time.
-func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (behind bool) {
+// edges costs much more than deleting other rows, so it rests for callers. It has no rate, because it must keep up
+// with the edges that they add.
+func (c *reconciler) sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (behind bool) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
@@ -168,10 +186,8 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
 		start := time.Now()
 		cmd := []byte{codec.CmdExpire}
-		backlogged := slices.ContainsFunc(r.Outbox.Streams(), func(s *outbox.Stream) bool {
-			bytes, _ := s.Backlog(start)
-			return bytes > maxJobBacklogBytes
-		})
+		backlog := longestBacklog(r)
+		backlogged := backlog > maxJobBacklogBytes
 		if backlogged {
 			cmd = append(cmd, codec.ExpireSkipEdges)
 		}
@@ -190,7 +206,8 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 		result, _ := proposal.Result() // After an error, the next round tries again.
 		switch res, _ := result.(codec.ExpireResult); {
 		case res.Edges:
-			behind, pause = true, time.Since(start)
+			behind = true
+			pause = paceFor(background.Policy{Callers: c.callers}, backlog).Rest(0, time.Since(start))
 		case res.More:
 			behind = backlogged
 			pause = 0

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -60,7 +61,10 @@ type Config struct {
 	TokenWaitTimeout time.Duration
 	// MaxStaleness is how far a follower may lag and serve MinimizeLatency reads. The default is 1 s.
 	MaxStaleness time.Duration
-	// JobEdgesPerSecond limits the rate of the node's background jobs. The default is 5,000.
+	// Callers decides when background work slows down. The store notes the writes that it applies and the readers of
+	// its change logs that lag. By default, it knows of no other callers.
+	Callers *background.Callers
+	// JobEdgesPerSecond limits the rate of the node's background jobs. By default, they slow down only for callers.
 	JobEdgesPerSecond int
 	// Admit, if non-nil, may reject a write, for example with graph.ErrDiskFull.
 	Admit  func(deleting bool) error
@@ -87,7 +91,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.MaxBacklogAge = cmp.Or(c.MaxBacklogAge, 5*time.Second)
 	c.TokenWaitTimeout = cmp.Or(c.TokenWaitTimeout, 2*time.Second)
 	c.MaxStaleness = cmp.Or(c.MaxStaleness, time.Second)
-	c.JobEdgesPerSecond = cmp.Or(c.JobEdgesPerSecond, 5_000)
+	c.Callers = cmp.Or(c.Callers, background.NewCallers())
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 
 	if len(c.Owners) == 0 {
@@ -157,6 +161,7 @@ func assemble(cfg *Config) *Store {
 		CacheBytes:       cfg.CacheBytes,
 		WriteBufferBytes: cfg.WriteBufferBytes,
 		MaxStaleness:     cfg.MaxStaleness,
+		OnClientWrite:    cfg.Callers.NoteWrite,
 		Logger:           cfg.Logger,
 	})
 	replicas.Activity().Start(cfg.Now)
@@ -169,6 +174,7 @@ func assemble(cfg *Config) *Store {
 		meta:             meta,
 		replicas:         replicas,
 		transport:        transport,
+		callers:          cfg.Callers,
 		tokenWaitTimeout: cfg.TokenWaitTimeout,
 		maxStaleness:     cfg.MaxStaleness,
 		rankings:         ranking.NewService(replicas, meta, cfg.Store, cfg.Logger),
@@ -197,6 +203,7 @@ func assemble(cfg *Config) *Store {
 		replicas:      replicas,
 		nodeID:        cfg.Node.ID(),
 		log:           cfg.Logger,
+		callers:       cfg.Callers,
 		initialShards: cfg.Shards,
 		retention:     cfg.Retention,
 		logReaders:    cfg.LogReaders,

@@ -237,7 +237,7 @@ func TestSnapshotsAreThrottled(t *testing.T) {
 		const rate = 100 << 10
 		tc := newCluster(t, 3, func(c *NodeConfig) {
 			keepOneEntry(c)
-			c.Limits.TransferBytes = rate
+			c.Transfers.Limit = rate
 		}).bootstrap()
 		tc.waitForConvergence()
 		tc.isolate(true, 3)

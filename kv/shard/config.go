@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/pace"
 )
@@ -44,7 +45,7 @@ type NodeConfig struct {
 	// node IDs of its shard's voters, and accepts no requests until it returns true. It must not block.
 	ConfirmClock func(shard uint32, voters []string) bool
 	// IsStandby, if non-nil, reports whether a node has only learners that must not delay the other members.
-	// Snapshots to such nodes share a second limit of Limits.TransferBytes. It must not block.
+	// Snapshots to such nodes share a second allowance of Transfers. It must not block.
 	IsStandby func(nodeID string) bool
 	// Heartbeat is Raft's heartbeat, election and lease timeout on a standalone node, where Dial is
 	// nil. Such a node's replicas become leaders one to two timeouts after they start. The default is
@@ -60,6 +61,8 @@ type NodeConfig struct {
 	// SpareDisk returns how many more bytes the node may use before its disk is low. It bounds the log entries that
 	// are kept for other members, and incoming snapshots. It must be cheap. By default, the disk is unlimited.
 	SpareDisk func() int64
+	// Transfers decides the combined rate of outgoing snapshots, in bytes per second. By default, it is unlimited.
+	Transfers background.Policy
 	Limits    Limits
 }
 
@@ -84,9 +87,6 @@ type Limits struct {
 	// Snapshots (default 2) limits the snapshots of more than 16 MiB that the node receives at once. Those for
 	// voters do not wait for those for learners.
 	Snapshots int
-	// TransferBytes limits the combined rate of outgoing snapshots, in bytes per second. By
-	// default, the rate is unlimited.
-	TransferBytes int64
 	// StoreTimeout (default 10 s) limits how long Close and Flush wait for a store call. The thresholds for
 	// detecting a slow or stalled disk are derived from it. No delay of a store call stops a replica.
 	StoreTimeout time.Duration
@@ -141,7 +141,8 @@ func (c *NodeConfig) validate() error {
 		return fmt.Errorf("shard: Heartbeat (%v) must be between 10ms and PeerHeartbeat (%v)",
 			c.Heartbeat, c.PeerHeartbeat)
 	case min(l.MaxInflight, l.QueueCommands, l.QueueBytes, l.Snapshots) < 1,
-		l.LogBytes < 1, l.KeepBytes < 0, l.CopyLogBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
+		l.LogBytes < 1, l.KeepBytes < 0, l.CopyLogBytes < 0, c.Transfers.Floor < 0, c.Transfers.Limit < 0,
+		l.StoreTimeout < time.Millisecond:
 		return errors.New("shard: limits must not be negative, and StoreTimeout must be at least 1ms")
 	}
 	return nil

@@ -81,12 +81,12 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 		stable:    stable,
 		committer: raftlog.NewCommitter(cfg.Log),
 		disk:      diskmon.New(cfg.Limits.StoreTimeout),
-		throttle:  snapshot.NewThrottle(cfg.Limits.TransferBytes),
+		throttle:  snapshot.NewThrottle(cfg.Transfers),
 		wake:      make(chan struct{}, 1),
 		stop:      make(chan struct{}),
 		shards:    make(map[uint32]*Shard),
 
-		standbyThrottle: snapshot.NewThrottle(cfg.Limits.TransferBytes),
+		standbyThrottle: snapshot.NewThrottle(cfg.Transfers),
 	}
 
 	n.host = transport.NewHost(transport.Config{

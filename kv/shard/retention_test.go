@@ -254,7 +254,7 @@ func newSlowCopy(t *testing.T) slowCopy {
 	c := slowCopy{newCluster(t, 3, func(c *NodeConfig) {
 		keepOneEntry(c)
 		c.PeerHeartbeat = 2 * time.Second
-		c.Limits.TransferBytes = 1
+		c.Transfers.Limit = 1
 		c.Limits.LogBytes = 1 << 20
 		c.Limits.CopyLogBytes = 1 << 20
 	})}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/health"
@@ -35,12 +36,13 @@ type pollResult struct {
 	stopped    map[uint32]error  // by shard
 }
 
-// healthPoller polls all nodes in the background to collect the input for health checks and for the
-// cluster time.
+// healthPoller polls all nodes in the background to collect the input for health checks, for the
+// cluster time and for the pace of background work.
 type healthPoller struct {
 	catalog  *catalogClient
 	nodes    *nodeClients
 	clocks   *clockSync
+	callers  *background.Callers // may be nil
 	lastPoll atomic.Pointer[pollResult]
 }
 
@@ -58,6 +60,7 @@ func (h *healthPoller) run(ctx context.Context, isGateway bool, onLostMap func(e
 		mp := h.nodes.Map()
 		reports, samples := h.nodes.pollWithClocks(ctx, mp)
 		h.clocks.observe(mp, samples)
+		h.callers.SetElsewhere(othersHaveCallers(h.nodes.self, reports))
 		if err := lostMap.observe(mp, reports, time.Now()); err != nil && isGateway {
 			onLostMap(err)
 			return
@@ -84,6 +87,17 @@ func (h *healthPoller) run(ctx context.Context, isGateway bool, onLostMap func(e
 		})
 		_ = wait.Sleep(ctx, interval)
 	}
+}
+
+// othersHaveCallers reports whether callers are waiting for any node but self, which has more recent knowledge of its
+// own.
+func othersHaveCallers(self string, reports nodeReports) bool {
+	for node, report := range reports {
+		if node != self && report.GetHasCallers() {
+			return true
+		}
+	}
+	return false
 }
 
 // checkCaughtUp returns nil if the node is an up-to-date voter of every shard that the map assigns to it,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/shard"
@@ -229,6 +230,8 @@ type Local struct {
 	HasCache bool
 	Warnings func() []string
 	Health   func() health.Node
+	// Callers is reported to the other nodes, and learns of their callers. It may be nil.
+	Callers *background.Callers
 	// OnJobFinished is called after this node has completed a replica move or a split. It must not block.
 	OnJobFinished func(graph.FinishedJob)
 }
@@ -240,6 +243,7 @@ func (m *Member) Start(local Local) {
 	m.reporter.local = local
 	m.cancel = cancel
 	m.reconciler.onFinished = local.OnJobFinished
+	m.api.healthPoller.callers = local.Callers
 
 	m.api.applyKeys(cfg.Maps.Map()) // Keys must be enforced before the first request is served.
 	m.wg.Go(func() { m.catalog.follow(ctx) })

@@ -61,6 +61,7 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 		SpareCores:         load.spareCores,
 		AutoSplits:         r.splitter.describe(),
 		Clock:              encodeReading(reading),
+		HasCallers:         r.local.Callers.AreWaitingHere(),
 		HasCache:           r.local.HasCache,
 		ReadReplicaLimit:   int32(r.readReplicaLimit),
 	}

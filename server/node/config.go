@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
@@ -125,7 +126,7 @@ type ClusterConfig struct {
 	// node until that node runs out of CPU. The catalog leader's value applies.
 	SpreadLeaders bool `yaml:"spread_leaders"`
 	// MoveBytesPerSecond limits the rate at which the node sends Raft snapshots. Higher values shorten moves but
-	// slow down reads. 0 means 2 MiB/s per core.
+	// slow down reads. 0 means 2 MiB/s per core while callers are waiting, and no limit otherwise.
 	MoveBytesPerSecond int64 `yaml:"move_bytes_per_second"`
 	// ScrubInterval is the time between scrubs, which check all data and repair what they find. It grows to
 	// four times the duration of the last scrub. 0 disables them.
@@ -142,13 +143,11 @@ func (c ClusterConfig) HasRole(role string) bool {
 	return slices.Contains(strings.Split(c.Roles, ","), role)
 }
 
-// moveRate returns the snapshot rate limit. The default scales with the number of cores, because
+// movePolicy returns the policy for sending snapshots. Its floor scales with the number of cores, because
 // encoding, ingesting and compacting a snapshot are CPU bound.
-func (c ClusterConfig) moveRate() int64 {
-	if c.MoveBytesPerSecond > 0 {
-		return c.MoveBytesPerSecond
-	}
-	return (2 << 20) * int64(runtime.GOMAXPROCS(0))
+func (c ClusterConfig) movePolicy(callers *background.Callers) background.Policy {
+	floor := (2 << 20) * int64(runtime.GOMAXPROCS(0))
+	return background.Policy{Callers: callers, Floor: floor, Limit: c.MoveBytesPerSecond}
 }
 
 // PeerTLSConfig names the PEM files for mutual TLS between nodes.
@@ -191,7 +190,8 @@ type StorageConfig struct {
 	// data, and string IDs without data are erased soon after it. 0 means no limit.
 	ChangeLogAge time.Duration `yaml:"change_log_age"`
 	// JobEdgesPerSecond limits the rate at which a node deletes, hides and unhides the edges of a vertex. The jobs
-	// of many vertices share their steps, and together can be 32 times as fast. Higher values delay other writes.
+	// of many vertices share their steps, and together can be 32 times as fast. Higher values delay other
+	// writes. 0 means 5,000 while callers are waiting, and no limit otherwise.
 	JobEdgesPerSecond int `yaml:"job_edges_per_second"`
 }
 
@@ -241,7 +241,6 @@ func DefaultConfig() Config {
 			ChangeLogBytes:       256 << 20,
 			ChangeLogUnreadBytes: 16 << 30,
 			ChangeLogAge:         7 * 24 * time.Hour,
-			JobEdgesPerSecond:    5_000,
 		},
 		Cache: CacheConfig{
 			Staleness:      time.Second,

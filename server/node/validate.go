@@ -113,7 +113,7 @@ func (c StorageConfig) validate() error {
 		checkRange("storage.change_log_bytes", c.ChangeLogBytes, 1<<20, 1<<44),
 		checkOptionalRange("storage.change_log_unread_bytes", c.ChangeLogUnreadBytes, 1<<20, 1<<44),
 		checkOptionalRange("storage.change_log_age", c.ChangeLogAge, time.Minute, 100*365*24*time.Hour),
-		checkRange("storage.job_edges_per_second", c.JobEdgesPerSecond, 1, 10_000_000),
+		checkOptionalRange("storage.job_edges_per_second", c.JobEdgesPerSecond, 1, 10_000_000),
 	)
 }
 

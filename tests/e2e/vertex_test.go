@@ -45,6 +45,11 @@ func (d *daemon) addLikers(n int, note uint64) {
 	}
 }
 
+// slowJobs returns the flags with which a job is slow enough to be interrupted, even on an idle node.
+func slowJobs(t *testing.T) []string {
+	return []string{"--config", testenv.WriteFile(t, "jobs.yaml", "storage: {job_edges_per_second: 5000}\n")}
+}
+
 // job returns the vertex job of a note. It retries while the shard has no leader.
 func (d *daemon) job(note uint64) *pb.VertexJob {
 	d.t.Helper()
@@ -94,7 +99,7 @@ func testVertexDeletionResumesAfterCrashes(t *testing.T) {
 	likers := testscale.RaiseForLong(20_000, 1_000_000)
 	const note = 7
 	dir := filepath.Join(t.TempDir(), "data")
-	d := startDaemon(t, dir)
+	d := startDaemon(t, dir, slowJobs(t)...)
 	d.addLikers(likers, note)
 	start, err := d.graph.DeleteVertex(testCtx(t),
 		&pb.DeleteVertexRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
@@ -113,7 +118,7 @@ func testVertexDeletionResumesAfterCrashes(t *testing.T) {
 		lowerBound = j.Done
 		d.signal(syscall.SIGKILL)
 		d.wait()
-		d = startDaemon(t, dir)
+		d = startDaemon(t, dir, slowJobs(t)...)
 		if j := d.job(note); j.State == pb.VertexState_VERTEX_DELETING && j.Done < lowerBound/2 {
 			t.Errorf("the job's progress fell from %d to %d edges after the kill", lowerBound, j.Done)
 		}
@@ -149,7 +154,7 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 
 func testHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	const note, likers = 7, 3000
-	tc := startThreeNodes(t)
+	tc := startThreeNodes(t, slowJobs(t)...)
 	tc.waitForStable()
 	d := tc.node(0)
 	d.addLikers(likers, note)

@@ -226,6 +226,10 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 
 	m.work.account = backgroundAccount
 	if c.flags&fromClients != 0 {
+		if m.cfg.OnClientWrite != nil && kind != codec.CmdMark {
+			m.cfg.OnClientWrite()
+		}
+
 		m.work.account = clientAccount
 		if !m.work.allows(0) {
 			return codec.Postponed{}, nil

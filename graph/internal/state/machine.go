@@ -39,6 +39,8 @@ type Config struct {
 	OnSplit func(child uint32)
 	// OnSchema is called with the shard's schema before state that depends on it becomes visible to readers.
 	OnSchema func(*graph.Schema)
+	// OnClientWrite is called for each command of a client that the replica applies, unless it starts jobs.
+	OnClientWrite func()
 	// OnCorrupt is called when the replica detects corruption or another storage failure. The
 	// callback returns true if it stopped the replica.
 	OnCorrupt func(error) (stopped bool)

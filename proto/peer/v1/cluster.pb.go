@@ -932,7 +932,9 @@ type GetReplicasResponse struct {
 	// The release of the node's program.
 	Version string `protobuf:"bytes,26,opt,name=version,proto3" json:"version,omitempty"`
 	// A checksum of the schema and the API keys at map_version.
-	MapChecksum   uint32 `protobuf:"fixed32,41,opt,name=map_checksum,json=mapChecksum,proto3" json:"map_checksum,omitempty"`
+	MapChecksum uint32 `protobuf:"fixed32,41,opt,name=map_checksum,json=mapChecksum,proto3" json:"map_checksum,omitempty"`
+	// Callers are waiting for the node, so background work slows down on all nodes.
+	HasCallers    bool `protobuf:"varint,42,opt,name=has_callers,json=hasCallers,proto3" json:"has_callers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1112,6 +1114,13 @@ func (x *GetReplicasResponse) GetMapChecksum() uint32 {
 		return x.MapChecksum
 	}
 	return 0
+}
+
+func (x *GetReplicasResponse) GetHasCallers() bool {
+	if x != nil {
+		return x.HasCallers
+	}
+	return false
 }
 
 // See clock.Reading. Times are in microseconds since the Unix epoch.
@@ -1630,7 +1639,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\x83\x06\n" +
+	"\x12GetReplicasRequest\"\xa4\x06\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1658,7 +1667,9 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\thas_cache\x18\x18 \x01(\bR\bhasCache\x12,\n" +
 	"\x12read_replica_limit\x18\x19 \x01(\x11R\x10readReplicaLimit\x12\x18\n" +
 	"\aversion\x18\x1a \x01(\tR\aversion\x12!\n" +
-	"\fmap_checksum\x18) \x01(\aR\vmapChecksum\"h\n" +
+	"\fmap_checksum\x18) \x01(\aR\vmapChecksum\x12\x1f\n" +
+	"\vhas_callers\x18* \x01(\bR\n" +
+	"hasCallers\"h\n" +
 	"\fClockReading\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +

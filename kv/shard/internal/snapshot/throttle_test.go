@@ -3,11 +3,13 @@ package snapshot
 import (
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv/background"
 )
 
 func TestThrottle(t *testing.T) {
 	const ms = time.Millisecond
-	throttle, now := NewThrottle(1000), time.Unix(0, 0)
+	throttle, now := NewThrottle(background.Policy{Limit: 1000}), time.Unix(0, 0)
 	for i, c := range []struct {
 		after time.Duration
 		bytes int
@@ -29,7 +31,27 @@ func TestThrottle(t *testing.T) {
 			t.Errorf("step %d: delay = %v, want %v", i, got, c.want)
 		}
 	}
-	if unlimited := NewThrottle(0); unlimited.reserve(1<<40, now) != 0 || unlimited.reserve(1, now) != 0 {
+	unlimited := NewThrottle(background.Policy{})
+	if unlimited.reserve(1<<40, now) != 0 || unlimited.reserve(1, now) != 0 {
 		t.Error("an unlimited throttle imposed a delay")
+	}
+}
+
+func TestFloorAppliesOnlyToWaitingCallers(t *testing.T) {
+	callers := background.NewCallers()
+	throttle, now := NewThrottle(background.Policy{Callers: callers, Floor: 1000}), time.Unix(0, 0)
+	if got := throttle.reserve(1<<30, now); got != 0 {
+		t.Errorf("without callers, the delay is %v, want none", got)
+	}
+
+	// The bytes that were sent at full speed leave no debt.
+	callers.SetElsewhere(true)
+	if got := throttle.reserve(600, now); got.Round(time.Millisecond) != 500*time.Millisecond {
+		t.Errorf("beside callers, the delay is %v, want 500ms", got)
+	}
+
+	callers.SetElsewhere(false)
+	if got := throttle.reserve(600, now); got != 0 {
+		t.Errorf("after the callers have left, the delay is %v, want none", got)
 	}
 }
