@@ -2,7 +2,6 @@ package store_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
@@ -11,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/background"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // These tests run on a fake clock, on which work takes no time and only rests do.
@@ -95,7 +95,7 @@ func TestJobsSlowDownOnlyForCallers(t *testing.T) {
 		"busy backfill":          {backfill, 0, true, 5000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				n := newPacedNode(t, c.limit)
 				run := c.prepare(t, n)
 				n.callers.SetElsewhere(c.hasCallers)
@@ -120,7 +120,7 @@ func TestJobsSlowDownOnlyForCallers(t *testing.T) {
 }
 
 func TestIdleNodeExpiresEdgesWhenTheyAreDue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		n := newPacedNode(t, 0)
 		due := time.Now().Add(2300 * time.Millisecond) // A busy node would sweep 700 ms later.
 		n.add("like", toPopularNote, edgelist.Attributes{ExpireAt: due.UnixMicro()}.Encode())
@@ -133,7 +133,7 @@ func TestIdleNodeExpiresEdgesWhenTheyAreDue(t *testing.T) {
 }
 
 func TestOnlyALaggingReaderOfChangesIsWaiting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		n := newPacedNode(t, 0)
 		isWaiting := func(after graph.Position) bool {
 			_, err := n.Store.ChangeRows(t.Context(), graph.ChangesRequest{After: after})
@@ -158,7 +158,7 @@ func TestOnlyALaggingReaderOfChangesIsWaiting(t *testing.T) {
 }
 
 func TestJobSlowsDownAndPausesForABacklog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		pair := storetest.NewPair(t)
 		node := pair.Nodes[0]
 		user := graph.Vertex{Type: 1, ID: pair.UserOn(0)}
@@ -175,7 +175,8 @@ func TestJobSlowsDownAndPausesForABacklog(t *testing.T) {
 
 		doneAfter := func(d time.Duration) uint64 {
 			time.Sleep(d)
-			job, err := storetest.VertexJob(t.Context(), node.Store, graph.JobRequest{Op: graph.VertexGet, Vertex: user})
+			req := graph.JobRequest{Op: graph.VertexGet, Vertex: user}
+			job, err := storetest.VertexJob(t.Context(), node.Store, req)
 			graphtest.Must(t, err)
 			return job.Done
 		}

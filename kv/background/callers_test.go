@@ -3,8 +3,9 @@ package background
 import (
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 const ms = time.Millisecond
@@ -34,7 +35,7 @@ func timeUntilIdle(c *Callers) time.Duration {
 
 func TestMostWritesOfASteadyLoadMeetSmallSteps(t *testing.T) {
 	for _, mean := range []time.Duration{ms / 10, 10 * ms, 200 * ms, time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(1, 2))
 			randomGap := func() time.Duration { return time.Duration(rng.ExpFloat64() * float64(mean)) }
 
@@ -47,7 +48,7 @@ func TestMostWritesOfASteadyLoadMeetSmallSteps(t *testing.T) {
 }
 
 func TestWorkSpeedsUpSoonAfterWrites(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := NewCallers()
 		if c.AreWaiting() {
 			t.Error("a new node has callers")
@@ -65,19 +66,19 @@ func TestWorkSpeedsUpSoonAfterWrites(t *testing.T) {
 func TestReadersWaitUnlessTheyOnlyPoll(t *testing.T) {
 	for _, test := range []struct {
 		took, pause time.Duration
-		waits       bool
+		want        float64 // the part of the reads that find work slowed down
 	}{
-		{ms / 10, 0, true},
-		{ms, 5 * ms, true},
-		{50 * ms, 0, true},
-		{ms, 11 * ms, false},
-		{50 * ms, time.Second, false},
+		{ms / 10, 0, 1},
+		{ms, 5 * ms, 1},
+		{50 * ms, 0, 1},
+		{ms, 11 * ms, 0},
+		{50 * ms, time.Second, 0},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			c := NewCallers()
 			gap := func() time.Duration { return test.took + test.pause }
 			share := shareExpected(c, gap, func() { c.NoteRead(test.took) })
-			if (test.waits && share < 0.95) || (!test.waits && share > 0) {
+			if share < 0.95*test.want || share > test.want {
 				t.Errorf("%+v: work was slow for %.2f of the reads", test, share)
 			}
 			if got := timeUntilIdle(c); got > 100*ms {
@@ -88,7 +89,7 @@ func TestReadersWaitUnlessTheyOnlyPoll(t *testing.T) {
 }
 
 func TestLaggingReaderWaits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := NewCallers()
 		c.NoteLag()
 		if got := timeUntilIdle(c); got != time.Second {
