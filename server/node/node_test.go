@@ -56,14 +56,21 @@ func closeNode(t testing.TB, n *node.Node) {
 	}
 }
 
-// connect returns n with gRPC clients, which are closed when the test ends.
-func connect(t testing.TB, n *node.Node) feedNode {
+// dialPlain returns a connection to n without the Go client and its headers. It is closed when the test ends.
+func dialPlain(t testing.TB, n *node.Node) *grpc.ClientConn {
 	t.Helper()
 	conn, err := grpc.NewClient(n.Info().GRPCAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// connect returns n with gRPC clients, which are closed when the test ends.
+func connect(t testing.TB, n *node.Node) feedNode {
+	t.Helper()
+	conn := dialPlain(t, n)
 	return feedNode{n, pb.NewGraphClient(conn), pb.NewCountersClient(conn)}
 }
 

@@ -174,30 +174,6 @@ func (c *systemClient) listEdges() error {
 	})
 }
 
-// unpackEdges moves the packed edges of a response, which may be nil, to resp.Edges.
-func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResponse {
-	p := resp.GetPacked()
-	ok := p.Unpack(func(i int, details pb.PackedDetails) {
-		e := &pb.Edge{
-			Src:        owner,
-			Type:       p.Type,
-			Dst:        &pb.Vertex{Type: p.NeighborType, Id: pb.FormatID(p.NeighborIds[i])},
-			Time:       p.Times[i],
-			Labels:     details.Labels,
-			Properties: details.Properties,
-			ExpireAt:   details.ExpireAt,
-		}
-		if p.Incoming {
-			e.Src, e.Dst = e.Dst, e.Src
-		}
-		resp.Edges = append(resp.Edges, e)
-	})
-	if !ok {
-		panic(fmt.Sprintf("the server has sent a malformed page: %v", p))
-	}
-	return resp
-}
-
 // checkList reads all pages of a list with the options in req, and compares the edges with the model.
 func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *pb.ListEdgesRequest) error {
 	k := l.selector()
@@ -210,7 +186,10 @@ func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *p
 	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
 		resp, err := d.graph.ListEdges(ctx, req)
-		return unpackEdges(req.Vertex, resp), err
+		if !resp.Unpack(req.Vertex) {
+			panic(fmt.Sprintf("the server has sent a malformed page for %v", req))
+		}
+		return resp, err
 	})
 	if err != nil {
 		return err

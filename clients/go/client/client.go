@@ -34,7 +34,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	return &Client{
 		conn:         conn,
-		graph:        pb.NewGraphClient(conn),
+		graph:        pb.NewGraphClient(packedConn{conn}),
 		counters:     pb.NewCountersClient(conn),
 		maxStaleness: cfg.MaxStaleness,
 	}, nil

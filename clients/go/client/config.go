@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // Config configures a connection to a cluster. Only Addrs is required.
@@ -107,13 +109,22 @@ func (c *Config) loopbackOnly() bool {
 	return c.APIKey != "" && c.TLS == nil && !c.AllowInsecureAPIKey
 }
 
-// apiKey implements credentials.PerRPCCredentials.
-type apiKey string
+// headers returns the gRPC headers of every call.
+func (c *Config) headers() callHeaders {
+	h := callHeaders{pb.PackedStringsHeader: "1"}
+	if c.APIKey != "" {
+		h["authorization"] = "Bearer " + c.APIKey
+	}
+	return h
+}
 
-func (k apiKey) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	return map[string]string{"authorization": "Bearer " + string(k)}, nil
+// callHeaders implements credentials.PerRPCCredentials.
+type callHeaders map[string]string
+
+func (h callHeaders) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return h, nil
 }
 
 // RequireTransportSecurity returns false because the client enforces its own TLS requirement; see
 // Config.loopbackOnly.
-func (apiKey) RequireTransportSecurity() bool { return false }
+func (callHeaders) RequireTransportSecurity() bool { return false }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/lianadb/liana/proto/callmux"
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/proto/protocodec"
 )
 
@@ -30,6 +31,24 @@ type unaryCall struct {
 
 // Invoke implements grpc.ClientConnInterface. It does not modify req.
 func (c *Conn) Invoke(ctx context.Context, name string, req, reply any, opts ...grpc.CallOption) error {
+	if err := (packedConn{c}).Invoke(ctx, name, req, reply, opts...); err != nil {
+		return err
+	}
+
+	// All calls share the header that asks for packed string IDs, but a user of stubs has not agreed to read them.
+	list, _ := req.(*pb.ListEdgesRequest)
+	page, _ := reply.(*pb.ListEdgesResponse)
+	if len(page.GetPacked().GetNeighborStringIds()) > 0 && !page.Unpack(proto.CloneOf(list.GetVertex())) {
+		return fromStatus(status.Error(codes.Internal, "cannot decode the response: the page is malformed"))
+	}
+	return nil
+}
+
+// A packedConn is a Conn that returns each page as the server has sent it.
+type packedConn struct{ *Conn }
+
+// Invoke implements grpc.ClientConnInterface.
+func (c packedConn) Invoke(ctx context.Context, name string, req, reply any, opts ...grpc.CallOption) error {
 	in, isRequest := req.(proto.Message)
 	out, isReply := reply.(proto.Message)
 	if !isRequest || !isReply {

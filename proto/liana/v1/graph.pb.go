@@ -2545,7 +2545,8 @@ type ListEdgesRequest struct {
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
 	NeighborType string `protobuf:"bytes,10,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	// Allows the server to return the page in `packed` instead of `edges`, which is faster. The server
-	// does so if the other vertices of the edges have one type with integer IDs.
+	// does so if the other vertices of the edges have one type with integer IDs. If the call has the gRPC
+	// header `liana-packed-strings: 1`, that type may also have string IDs.
 	AllowPacked bool `protobuf:"varint,11,opt,name=allow_packed,json=allowPacked,proto3" json:"allow_packed,omitempty"`
 	// Selects only the edges that have this label.
 	Label string `protobuf:"bytes,12,opt,name=label,proto3" json:"label,omitempty"`
@@ -2879,7 +2880,7 @@ type PackedEdges struct {
 	Incoming bool `protobuf:"varint,2,opt,name=incoming,proto3" json:"incoming,omitempty"`
 	// The vertex type of the neighbors.
 	NeighborType string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
-	// The ID of each edge's neighbor.
+	// The ID of each edge's neighbor. The list is empty if the neighbors have string IDs.
 	NeighborIds []uint64 `protobuf:"fixed64,4,rep,packed,name=neighbor_ids,json=neighborIds,proto3" json:"neighbor_ids,omitempty"`
 	// The time of each edge in Unix microseconds.
 	Times []int64 `protobuf:"fixed64,5,rep,packed,name=times,proto3" json:"times,omitempty"`
@@ -2893,9 +2894,11 @@ type PackedEdges struct {
 	// name and the value of each property.
 	Text []byte `protobuf:"bytes,9,opt,name=text,proto3" json:"text,omitempty"`
 	// The length of each string in `text`, in bytes.
-	TextLengths   []uint32 `protobuf:"varint,10,rep,packed,name=text_lengths,json=textLengths,proto3" json:"text_lengths,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TextLengths []uint32 `protobuf:"varint,10,rep,packed,name=text_lengths,json=textLengths,proto3" json:"text_lengths,omitempty"`
+	// The ID of each edge's neighbor. The list is empty if the neighbors have integer IDs.
+	NeighborStringIds []string `protobuf:"bytes,11,rep,name=neighbor_string_ids,json=neighborStringIds,proto3" json:"neighbor_string_ids,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *PackedEdges) Reset() {
@@ -2994,6 +2997,13 @@ func (x *PackedEdges) GetText() []byte {
 func (x *PackedEdges) GetTextLengths() []uint32 {
 	if x != nil {
 		return x.TextLengths
+	}
+	return nil
+}
+
+func (x *PackedEdges) GetNeighborStringIds() []string {
+	if x != nil {
+		return x.NeighborStringIds
 	}
 	return nil
 }
@@ -4409,7 +4419,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x122\n" +
 	"\x06packed\x18\x04 \x01(\v2\x15.liana.v1.PackedEdgesH\x00R\x06packed\x88\x01\x01\x12*\n" +
 	"\x11via_limit_reached\x18\x05 \x01(\bR\x0fviaLimitReachedB\t\n" +
-	"\a_packed\"\xbb\x02\n" +
+	"\a_packed\"\xeb\x02\n" +
 	"\vPackedEdges\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1a\n" +
 	"\bincoming\x18\x02 \x01(\bR\bincoming\x12#\n" +
@@ -4421,7 +4431,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fproperty_counts\x18\b \x03(\rR\x0epropertyCounts\x12\x12\n" +
 	"\x04text\x18\t \x01(\fR\x04text\x12!\n" +
 	"\ftext_lengths\x18\n" +
-	" \x03(\rR\vtextLengths\"\x81\x04\n" +
+	" \x03(\rR\vtextLengths\x12.\n" +
+	"\x13neighbor_string_ids\x18\v \x03(\tR\x11neighborStringIds\"\x81\x04\n" +
 	"\x12GetVerticesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +

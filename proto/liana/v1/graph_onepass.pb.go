@@ -1978,6 +1978,9 @@ func (x *PackedEdges) AppendWire(b []byte) (_ []byte, ok bool) {
 		}
 		b = onepass.End(b, start)
 	}
+	for _, v := range x.NeighborStringIds {
+		b = onepass.AppendString(b, 90, v, &ok)
+	}
 	return b, ok
 }
 
@@ -2045,6 +2048,8 @@ func (x *PackedEdges) MergeWire(d *onepass.Decoder, b []byte) {
 				list = append(list, uint32(number))
 			}
 			x.TextLengths = list
+		case 90:
+			x.NeighborStringIds = append(onepass.Grow(x.NeighborStringIds, tag, rest), d.String(data))
 		default:
 			d.Failed = true
 		}

@@ -1,5 +1,64 @@
 package lianav1
 
+// PackedStringsHeader is the gRPC header with which a caller says that it reads PackedEdges.NeighborStringIds. Its
+// value is "1". It is not a field of the request, because a server rejects the fields that it does not know.
+const PackedStringsHeader = "liana-packed-strings"
+
+// Unpack replaces r.Packed, if it is present, with r.Edges. owner is the vertex of the request, which the edges then
+// share. Unpack returns false if the page is malformed.
+func (r *ListEdgesResponse) Unpack(owner *Vertex) (ok bool) {
+	if r.GetPacked() == nil {
+		return true
+	}
+
+	r.Edges, ok = r.Packed.edges(owner)
+	r.Packed = nil
+	return ok
+}
+
+// edges converts p to messages, which it allocates in bulk.
+func (p *PackedEdges) edges(owner *Vertex) (_ []*Edge, ok bool) {
+	ids := p.Neighbors()
+	neighbors := make([]Vertex, len(ids))
+	messages := make([]Edge, len(ids))
+	edges := make([]*Edge, len(ids))
+
+	ok = p.Unpack(func(i int, details PackedDetails) {
+		neighbor := &neighbors[i]
+		neighbor.Type, neighbor.Id = p.NeighborType, ids[i]
+
+		e := &messages[i]
+		e.Src, e.Dst = owner, neighbor
+		if p.Incoming {
+			e.Src, e.Dst = neighbor, owner
+		}
+
+		e.Type, e.Time = p.Type, p.Times[i]
+		e.Labels, e.Properties, e.ExpireAt = details.Labels, details.Properties, details.ExpireAt
+		edges[i] = e
+	})
+	if !ok {
+		return nil, false
+	}
+	return edges, true
+}
+
+// Neighbors returns the ID of each edge's neighbor, in the form that Vertex.Id uses.
+func (p *PackedEdges) Neighbors() []string {
+	return joinIDs(p.GetNeighborIds(), p.GetNeighborStringIds())
+}
+
+// joinIDs returns the IDs of whichever of two columns is in use. It returns nil if both are.
+func joinIDs(numbers []uint64, texts []string) []string {
+	switch {
+	case len(numbers) == 0:
+		return texts
+	case len(texts) == 0:
+		return FormatIDs(numbers)
+	}
+	return nil
+}
+
 // PackedDetails holds the attributes of one edge of a PackedEdges.
 type PackedDetails struct {
 	Labels     []string
@@ -10,11 +69,17 @@ type PackedDetails struct {
 // Unpack calls visit with the index and the attributes of each edge of p, which may be nil. It returns false if p
 // is malformed. visit may have been called for some of the edges in that case.
 func (p *PackedEdges) Unpack(visit func(i int, details PackedDetails)) (ok bool) {
-	n := len(p.GetNeighborIds())
-	isColumn := func(length int) bool { return length == 0 || length == n }
-	if len(p.GetTimes()) != n || !isColumn(len(p.GetExpireAt())) ||
-		!isColumn(len(p.GetLabelCounts())) || !isColumn(len(p.GetPropertyCounts())) {
+	n := len(p.GetTimes())
+	numbers, texts := len(p.GetNeighborIds()), len(p.GetNeighborStringIds())
+	if numbers+texts != n {
 		return false
+	}
+	for _, length := range []int{
+		numbers, texts, len(p.GetExpireAt()), len(p.GetLabelCounts()), len(p.GetPropertyCounts()),
+	} {
+		if length != 0 && length != n {
+			return false
+		}
 	}
 
 	text := packedText{rest: string(p.GetText()), lengths: p.GetTextLengths()}

@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -68,17 +65,13 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		return resp, nil
 	}
 
-	neighborType, packable := session.sc.packedType(list.variants[0], list.Dir, &page)
+	neighborType, packable := session.sc.packedType(ctx, list.variants[0], list.Dir, &page)
 	if req.GetAllowPacked() && packable {
-		resp.Packed = &pb.PackedEdges{
-			Type:         list.variants[0].Name,
-			Incoming:     list.Dir == graph.In,
-			NeighborType: session.sc.VertexTypeName(neighborType),
-		}
-		if err := packEdges(resp.Packed, page.Edges); err != nil {
+		enc := s.ids.encoder(session.sc, 0)
+		if resp.Packed, err = enc.packEdges(list.variants[0], list.Dir, neighborType, page.Edges); err != nil {
 			return nil, err
 		}
-		return resp, nil
+		return resp, enc.flush(ctx)
 	}
 
 	enc := s.ids.encoder(session.sc, len(page.Edges))
@@ -97,85 +90,6 @@ func (s *graphService) requireListOptions(field string) error {
 	}
 	return graph.Invalidf(field, fmt.Sprintf("a cluster at feature level %d", graph.ListOptionsLevel),
 		"the cluster is at feature level %d; upgrade all nodes, and wait for cluster.feature_level_delay", level)
-}
-
-// packedType returns the vertex type of a page's neighbors, and whether the packed form can represent them.
-func (sc schemaCodec) packedType(
-	def *graph.EdgeTypeDef, dir graph.Direction, page *graph.ListPage,
-) (_ graph.VertexType, packable bool) {
-	first := def.NeighborType(dir)
-	if len(page.NeighborTypes) > 0 {
-		first = page.NeighborTypes[0]
-	}
-
-	mixed := slices.ContainsFunc(page.NeighborTypes, func(t graph.VertexType) bool { return t != first })
-	return first, !mixed && !sc.StringIDs(first)
-}
-
-// packEdges sets the lists of p.
-func packEdges(p *pb.PackedEdges, edges []edgelist.Edge) error {
-	p.NeighborIds = make([]uint64, len(edges))
-	p.Times = make([]int64, len(edges))
-	propBytes := 0
-	for i := range edges {
-		p.NeighborIds[i] = edges[i].Neighbor
-		p.Times[i] = edges[i].Time
-		propBytes += len(edges[i].Props)
-	}
-	if propBytes == 0 {
-		return nil
-	}
-
-	p.Text = make([]byte, 0, propBytes)
-	p.TextLengths = make([]uint32, 0, 2*len(edges))
-	for i := range edges {
-		if err := packAttributes(p, i, edges[i].Props); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// packAttributes adds the attributes of edge i to p, which has those of the earlier edges.
-func packAttributes(p *pb.PackedEdges, i int, props []byte) error {
-	addText := func(text []byte) {
-		p.Text = append(p.Text, text...)
-		p.TextLengths = append(p.TextLengths, uint32(len(text)))
-	}
-
-	var labels, properties uint32
-	expireAt, data, err := edgelist.VisitAttributes(props, func(label []byte) {
-		addText(label)
-		labels++
-	})
-	if err != nil {
-		return kv.Corruptionf("%w", err)
-	}
-
-	err = graph.VisitProps(data, func(name, value []byte) {
-		addText(name)
-		addText(value)
-		properties++
-	})
-	if err != nil {
-		return err
-	}
-
-	setSparse(&p.ExpireAt, len(p.Times), i, expireAt)
-	setSparse(&p.LabelCounts, len(p.Times), i, labels)
-	setSparse(&p.PropertyCounts, len(p.Times), i, properties)
-	return nil
-}
-
-// setSparse sets element i of a list that has n elements, or none while all of them are zero.
-func setSparse[T int64 | uint32](list *[]T, n, i int, value T) {
-	if value == 0 {
-		return
-	}
-	if *list == nil {
-		*list = make([]T, n)
-	}
-	(*list)[i] = value
 }
 
 // maxPageOverhead is how many bytes a page of edges may use for everything except edge properties.
