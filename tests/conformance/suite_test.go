@@ -49,6 +49,7 @@ edges:
   - {name: favorite, from: user, to: note}
   - {name: cite, from: user, to: note}
   - {name: subscribe, from: user, to: tag}
+  - {name: mention, from: user, to: tag, labels: many}
   - {name: pin, from: user, to: note, max_out_degree: 2}
   - {name: react, from: user, to: note, labels: many}
   - {name: vote, from: user, to: note, conflicts: {by_time: 1h}}
@@ -80,6 +81,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "JobOfList", testJobOfList)
 		s.run(t, "WaitForJob", testWaitForJob)
 		s.run(t, "TypedErrors", testTypedErrors)
+		s.run(t, "PackedColumns", testPackedColumns)
 		s.run(t, "SlowElection", testSlowElection)
 		s.run(t, "ShardDownRetry", testShardDownRetry)
 		s.run(t, "ShardStopped", testShardStopped)
@@ -103,6 +105,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "Totals", testTotals)
 		s.run(t, "Batches", testBatches)
 		s.run(t, "Pages", testPages)
+		s.run(t, "PackedPages", testPackedPages)
 		s.run(t, "LargeNumbers", testLargeNumbers)
 		s.run(t, "StringIDs", testStringIDs)
 		s.run(t, "DNSName", testDNSName)
@@ -164,6 +167,7 @@ func TestGoClientHasEveryField(t *testing.T) {
 	s.run(t, "SlidingWindow", testSlidingWindow)
 	s.run(t, "SessionTokens", testSessionTokens)
 	s.run(t, "WatchToken", testWatchToken)
+	s.run(t, "PackedColumns", testPackedColumns)
 }
 
 type suite struct {

@@ -12,7 +12,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -87,6 +87,17 @@ def window_of(r: Json) -> lianadb.MetricWindow:
 def dump_range(periods: lianadb.PeriodRange) -> Json:
     step = int(periods.step.total_seconds())
     return {"since": periods.since.isoformat(), "until": periods.until.isoformat(), "step_seconds": step}
+
+
+def micros_of(time: datetime | None) -> int:
+    return (time - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1) if time else 0
+
+
+def dump_edge(edge: lianadb.Edge) -> Json:
+    return {
+        "src": str(edge.src), "type": edge.type, "dst": str(edge.dst), "time": micros_of(edge.time),
+        "labels": edge.labels, "properties": edge.properties, "expire_at": micros_of(edge.expire_at),
+    }
 
 
 def update_of(r: Json) -> Json:
@@ -216,6 +227,9 @@ class Driver:
             case "list":
                 edges = c.edges(vertex, edge_type, incoming=incoming, page_size=r.get("page_size") or 100)
                 return {"ids": [(edge.src if incoming else edge.dst).id async for edge in each(edges)]}
+            case "edges":
+                page = await value(c.list_edges(vertex, edge_type, incoming=incoming))
+                return {"edges": [dump_edge(edge) for edge in page.edges]}
             case "feed":
                 result = await value(c.get_vertices(
                     r["vertex_type"], r.get("ids") or [], incoming=[edge_type], metrics=[metric],

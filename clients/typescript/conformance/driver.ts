@@ -109,6 +109,18 @@ function parseWindow({ metric, since, until, last_seconds }: Request): liana.Met
   return { metric, window, lastMs: last_seconds && 1000 * last_seconds };
 }
 
+function describeEdge({ src, type, dst, time, labels, properties, expireAt }: liana.StoredEdge) {
+  return {
+    src: `${src.type}:${src.id}`,
+    type,
+    dst: `${dst.type}:${dst.id}`,
+    time: Number(liana.toMicros(time)),
+    labels,
+    properties,
+    expire_at: expireAt && Number(liana.toMicros(expireAt)),
+  };
+}
+
 function describeRange({ since, until, stepMs }: liana.PeriodRange) {
   return { since, until, step_seconds: stepMs / 1000 };
 }
@@ -197,6 +209,8 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       for await (const { src, dst } of api.edges({ ...list, pageSize: r.page_size })) ids.push((r.in ? src : dst).id);
       return { ids };
     }
+    case "edges":
+      return { edges: (await api.listEdges(list)).edges.map(describeEdge) };
     case "feed": {
       const vertices = (r.ids ?? []).map((id) => liana.vertex(r.vertex_type, id));
       const viewer = r.viewer ? parseVertex(r.viewer) : undefined;

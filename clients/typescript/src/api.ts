@@ -10,6 +10,7 @@ import type { ReachedVertex, TraverseEnd, TraverseRequest, TraverseResponse } fr
 import type { Edge, LabelCounts, VertexBatch } from "./gen/liana/v1/types";
 import * as jobs from "./gen/liana/v1/vertex";
 import { type Id, type Input, vertex } from "./input";
+import { unpackEdges } from "./packed";
 import { readPage, toWindowSum } from "./page";
 import {
   type Counter,
@@ -302,8 +303,10 @@ export class Api {
   async listEdges(
     query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked" | "via">,
   ): Promise<{ edges: StoredEdge[]; nextPageToken: string }> {
-    const { edges, nextPageToken } = await this.#read(graphRpc.listEdges, query);
-    return { edges: edges.map(toEdge), nextPageToken };
+    // The caller may change the query during the call. If it has no vertex, the call fails.
+    const [type, id] = [query.vertex?.type, query.vertex?.id];
+    const { edges, packed, nextPageToken } = await this.#read(graphRpc.listEdges, { ...query, allowPacked: true });
+    return { edges: packed ? unpackEdges(packed, vertex(type, id)) : edges.map(toEdge), nextPageToken };
   }
 
   /**

@@ -138,6 +138,7 @@ export class Pool {
     this.#targets = this.#parse(addresses);
 
     const metadata = new Metadata();
+    metadata.set("liana-packed-strings", "1");
     if (apiKey) metadata.set("authorization", `Bearer ${apiKey}`);
     const { ca, key, cert }: TlsOptions = typeof tls === "object" ? tls : {};
     const pem = (contents?: string | Uint8Array) => (contents === undefined ? null : Buffer.from(contents));

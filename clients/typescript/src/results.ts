@@ -76,7 +76,7 @@ export interface VertexData {
   newestNeighbors: Vertex[][];
 }
 
-function dateUnlessZero(micros: bigint): OptionalDate {
+export function dateUnlessZero(micros: bigint): OptionalDate {
   return micros === 0n ? undefined : toDate(micros);
 }
 

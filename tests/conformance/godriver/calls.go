@@ -50,6 +50,8 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	case "list":
 		ids, err := neighborIDs(ctx, c, list, req.PageSize)
 		return protocol.Response{IDs: ids}, err
+	case "edges":
+		return firstPage(ctx, c, list)
 	case "exercise":
 		dump, err := exercise(ctx, c, req.Method)
 		return protocol.Response{Dump: dump}, err
@@ -145,6 +147,27 @@ func edgeCount(r client.EdgeResult) string {
 
 // neighborIDs reads a whole list. The client's iterator chooses its own page size, so a request with a page
 // size uses ListEdges.
+func firstPage(ctx context.Context, c *client.Client, list client.List) (protocol.Response, error) {
+	edges, _, err := c.ListEdges(ctx, list, client.Page{})
+
+	var resp protocol.Response
+	for _, e := range edges {
+		out := protocol.Edge{
+			Src:        e.Src.Type + ":" + e.Src.ID,
+			Type:       e.Type,
+			Dst:        e.Dst.Type + ":" + e.Dst.ID,
+			Time:       e.Time.UnixMicro(),
+			Labels:     e.Labels,
+			Properties: e.Properties,
+		}
+		if !e.ExpireAt.IsZero() {
+			out.ExpireAt = e.ExpireAt.UnixMicro()
+		}
+		resp.Edges = append(resp.Edges, out)
+	}
+	return resp, err
+}
+
 func neighborIDs(ctx context.Context, c *client.Client, list client.List, pageSize int) ([]string, error) {
 	var ids []string
 	add := func(e client.Edge) {

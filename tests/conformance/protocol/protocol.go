@@ -107,6 +107,7 @@ type Response struct {
 	Counts  []string `json:"counts,omitempty"`
 	Metrics []string `json:"metrics,omitempty"`
 	Results []string `json:"results,omitempty"`
+	Edges   []Edge   `json:"edges,omitempty"`
 	Value   string   `json:"value,omitempty"`
 	Started bool     `json:"started,omitempty"`
 	Change  *Change  `json:"change,omitempty"`
@@ -124,6 +125,17 @@ type Response struct {
 	Range        *PeriodRange `json:"range,omitempty"`
 	Periods      []string     `json:"periods,omitempty"`
 	LimitReached bool         `json:"limit_reached,omitempty"`
+}
+
+// Edge is an edge that an "edges" request reports. Its times are Unix microseconds, and ExpireAt is 0 for never.
+type Edge struct {
+	Src        string            `json:"src"`
+	Type       string            `json:"type"`
+	Dst        string            `json:"dst"`
+	Time       int64             `json:"time"`
+	Labels     []string          `json:"labels,omitempty"`
+	Properties map[string]string `json:"properties,omitempty"`
+	ExpireAt   int64             `json:"expire_at,omitempty"`
 }
 
 // PeriodRange is the range that the sum of a window covers.

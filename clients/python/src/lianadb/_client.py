@@ -18,12 +18,13 @@ from lianadb._errors import BatchError, Code, InvalidError, LianaError, WrongClu
 from lianadb._methods import SharedMethod, define_methods
 from lianadb._node import TLS
 from lianadb._observer import CallObserver, observe
+from lianadb._packed import edge_page_of
 from lianadb._page import Page
 from lianadb._pool import Pool
 from lianadb._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
     MemberCount, MemberPage, MutationResult, PeriodCount, Ranking, SetMember, ToggleResult, Totals, Traversal,
-    VertexJob, VerticesRejectedError, ViaPage, WindowSum, WriteResult, count_of, counter_of, edge_of, edge_page_of,
+    VertexJob, VerticesRejectedError, ViaPage, WindowSum, WriteResult, count_of, counter_of, edge_of,
     incr_results_of, job_of, jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of,
     period_counts_of, quota_of, range_of, ranking_of, totals_of, traversal_of, vertex_of,
 )

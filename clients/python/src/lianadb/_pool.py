@@ -99,7 +99,8 @@ class Pool:
             raise invalid("api_key", "refusing to send the key without TLS; set tls or allow_insecure_api_key")
 
         self._tls = tls
-        self._metadata = (("authorization", "Bearer " + api_key),) if api_key else ()
+        authorization = [("authorization", "Bearer " + api_key)] if api_key else []
+        self._metadata = (("liana-packed-strings", "1"), *authorization)
         self._resolved = {seed: [seed] if seed.ip else [] for seed in self._seeds}
         self._resolve_error = "the DNS lookup has not finished"
         self._nodes: list[Node] = []  # It is replaced instead of modified, so reading it needs no lock.

@@ -1,7 +1,7 @@
 """The results of the typed methods, and their conversion from messages. All times are in UTC."""
 
 import enum
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
@@ -419,8 +419,11 @@ class ChangeBatch:
     token: str = ""  # A session that starts from it, in any process, reads the effects of the changes.
 
 
+MICROSECOND = timedelta(microseconds=1)
+
+
 def time_of(micros: int) -> datetime:
-    return EPOCH + timedelta(microseconds=micros)
+    return EPOCH + MICROSECOND * micros  # Multiplying is faster than constructing a timedelta.
 
 
 def optional_time_of(micros: int) -> datetime | None:
@@ -439,18 +442,22 @@ def quota_of(status: pb.QuotaStatus | None) -> QuotaStatus | None:
 
 
 def vertex_of(vertex: pb.Vertex) -> Vertex:
-    return Vertex(vertex.type, vertex.id)
+    return tuple.__new__(Vertex, (vertex.type, vertex.id))  # This skips the constructor, which is written in Python.
+
+
+def dict_of(field: Mapping[str, str]) -> dict[str, str]:
+    return dict(field) if field else {}  # Converting an empty map is slow.
 
 
 def edge_of(edge: pb.Edge) -> Edge:
     return Edge(
-        vertex_of(edge.src), edge.type, vertex_of(edge.dst), time_of(edge.time), dict(edge.properties),
+        vertex_of(edge.src), edge.type, vertex_of(edge.dst), time_of(edge.time), dict_of(edge.properties),
         edge.labels[:], optional_time_of(edge.expire_at),
     )
 
 
 def details_of(edge: pb.EdgeDetails) -> EdgeDetails:
-    return EdgeDetails(time_of(edge.time), dict(edge.properties), edge.labels[:], optional_time_of(edge.expire_at))
+    return EdgeDetails(time_of(edge.time), dict_of(edge.properties), edge.labels[:], optional_time_of(edge.expire_at))
 
 
 def lookups_of(response: pb.HasEdgesResponse, with_details: bool) -> EdgeLookups:
@@ -465,36 +472,6 @@ def details_by_row(column: pb.HasEdgesResponse) -> list[EdgeDetails | None]:
 
 def neighbors_of(column: pb.NeighborsColumn) -> list[list[Vertex]]:
     return [list(map(vertex_of, neighbors.vertices)) for neighbors in column.values]
-
-
-def edge_page_of(response: pb.ListEdgesResponse, vertex: Vertex) -> EdgePage:
-    edges = [edge_of(edge) for edge in response.edges]
-    packed = response.packed
-    texts = _texts_of(packed)
-    for i, (neighbor_id, micros) in enumerate(zip(packed.neighbor_ids, packed.times, strict=True)):
-        neighbor = Vertex(packed.neighbor_type, str(neighbor_id))
-        src, dst = (neighbor, vertex) if packed.incoming else (vertex, neighbor)
-        labels = [texts.pop() for _ in range(_element(packed.label_counts, i))]
-        properties = {texts.pop(): texts.pop() for _ in range(_element(packed.property_counts, i))}
-        expire_at = _element(packed.expire_at, i)
-        edges.append(
-            Edge(src, packed.type, dst, time_of(micros), properties, labels, time_of(expire_at) if expire_at else None)
-        )
-    return EdgePage(edges, response.next_page_token)
-
-
-def _texts_of(packed: pb.PackedEdges) -> list[str]:
-    """Returns the strings of a packed page in reverse order, so that `pop` returns the next one."""
-    text, texts, start = packed.text, [], 0
-    for length in packed.text_lengths:
-        texts.append(text[start:start + length].decode())
-        start += length
-    return texts[::-1]
-
-
-def _element(column: Sequence[int], i: int) -> int:
-    """Returns an element of a column, which is empty if all of them are zero."""
-    return column[i] if column else 0
 
 
 def mutation_results_of(response: pb.MutateEdgesResponse) -> list[MutationResult]:
@@ -584,7 +561,7 @@ def change_of(change: pb.Change) -> Change:
         counter=counter_of(change) if change.HasField("counter") else None,
         delta=change.delta,
         old_time=optional_time_of(change.old_time),
-        old_properties=dict(change.old_properties),
+        old_properties=dict_of(change.old_properties),
         old_labels=change.old_labels[:],
         slot=change.slot,
         position=change.position,

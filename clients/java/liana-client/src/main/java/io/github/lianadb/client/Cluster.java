@@ -65,6 +65,8 @@ final class Cluster {
     static final int TICKS_PER_SECOND = 1000 / TICK_MILLIS;
     private static final Metadata.Key<String> AUTHORIZATION =
             Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
+    private static final Metadata.Key<String> PACKED_STRINGS =
+            Metadata.Key.of("liana-packed-strings", Metadata.ASCII_STRING_MARSHALLER);
     private static final Metadata.Key<String> TRACEPARENT =
             Metadata.Key.of("traceparent", Metadata.ASCII_STRING_MARSHALLER);
 
@@ -353,6 +355,7 @@ final class Cluster {
 
     Metadata headers(String traceparent) {
         var headers = new Metadata();
+        headers.put(PACKED_STRINGS, "1");
         if (!apiKey.isEmpty()) {
             headers.put(AUTHORIZATION, "Bearer " + apiKey);
         }

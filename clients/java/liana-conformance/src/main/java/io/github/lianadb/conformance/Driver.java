@@ -14,6 +14,7 @@ import java.lang.reflect.Method;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -200,6 +201,10 @@ public final class Driver {
                     call(r, l -> l.countEdges(r.list()), l -> l.countEdges(r.list())).toString());
             case "series" -> series(r);
             case "list" -> Map.of("ids", map(list(r), e -> (r.in ? e.src() : e.dst()).id()));
+            case "edges" -> {
+                var page = call(r, l -> l.listEdges(r.list(), 100, ""), l -> l.listEdges(r.list(), 100, ""));
+                yield Map.of("edges", map(page.items(), Driver::describe));
+            }
             case "feed" -> feed(r);
             case "mutate" -> {
                 List<Mutation> batch = map(r.mutations, Driver::mutation);
@@ -347,6 +352,16 @@ public final class Driver {
         var edges = new ArrayList<Edge>();
         view(r).async().edges(r.list(), r.pageSize, edges::add).join();
         return edges;
+    }
+
+    private static Map<String, ?> describe(Edge e) {
+        return Map.of("src", e.src().type() + ":" + e.src().id(), "type", e.type(),
+                "dst", e.dst().type() + ":" + e.dst().id(), "time", micros(e.time()), "labels", e.labels(),
+                "properties", e.properties(), "expire_at", micros(e.expireAt()));
+    }
+
+    private static long micros(Instant time) {
+        return time == null ? 0 : ChronoUnit.MICROS.between(Instant.EPOCH, time);
     }
 
     private Map<String, ?> feed(Request r) {
