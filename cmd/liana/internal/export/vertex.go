@@ -124,7 +124,7 @@ func listRequests(schema *graph.Schema, v *lianav1.Vertex, edgeType string) (req
 // readList passes all pages of an edge list to sink.
 func (r Reader) readList(ctx context.Context, request *lianav1.ListEdgesRequest, sink *rowSink[*lianav1.Edge]) error {
 	for {
-		page, err := r.Graph.ListEdges(ctx, request)
+		page, err := cli.ListEdges(ctx, r.Graph, request)
 		if err != nil {
 			return err
 		}

@@ -149,7 +149,7 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 			request.PageSize = int32(left)
 		}
 
-		resp, err := env.Graph().ListEdges(ctx, request)
+		resp, err := cli.ListEdges(ctx, env.Graph(), request)
 		if err != nil {
 			return err
 		}
