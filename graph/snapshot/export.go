@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -133,7 +134,26 @@ func (x *exporter) selects(t graph.EdgeType) bool {
 	return ok && def.HasVariant(x.q.Edges)
 }
 
+// sourceTypes returns the vertex types whose rows an export of edge types must read, in ascending order. It returns nil
+// for any other query.
+func (x *exporter) sourceTypes() (types []graph.VertexType) {
+	if x.q.Counters || x.q.Owner.Type != 0 {
+		return nil
+	}
+
+	for _, def := range x.snapshot.schema.EdgeTypes() {
+		if x.selects(def.ID) {
+			types = append(types, def.From)
+		}
+	}
+	slices.Sort(types)
+	return slices.Compact(types)
+}
+
 // run exports rows, starting at the given cursor, until the output page is full.
+//
+// An export of edges seeks past the vertex types that are not their sources, and past the B-tree pages of other lists.
+// It must still visit every vertex of a source type, because a key has the vertex before the edge type.
 func (x *exporter) run(from ExportCursor) error {
 	var prefix []byte
 	if x.q.Owner.Type != 0 {
@@ -148,22 +168,14 @@ func (x *exporter) run(from ExportCursor) error {
 		ok = x.rows.Next()
 	}
 
+	sources := x.sourceTypes()
 	for n := 0; ok && bytes.HasPrefix(x.rows.Key(), prefix); n++ {
 		if x.full() || n == maxPageRows {
 			return nil
 		}
 
-		x.out.Next = ExportCursor{Row: bytes.Clone(x.rows.Key())}
-		l, page, isList := codec.ParseListKey(x.out.Next.Row)
-		selectsDir := l.Dir == graph.Out || prefix != nil
-		var err error
-		switch {
-		case isList && len(page) == 0 && !x.q.Counters && selectsDir && x.selects(l.Type):
-			err = x.readList(l, from.Neighbor)
-		case x.q.Counters && codec.HoldsCounters(x.out.Next.Row):
-			err = x.readCounters(x.out.Next.Row, x.addCounter)
-		}
-		if err != nil {
+		x.out.Next.Row = append(x.out.Next.Row[:0], x.rows.Key()...)
+		if err := x.readRow(x.out.Next.Row, from.Neighbor); err != nil {
 			return err
 		}
 		if x.out.Next.Neighbor != 0 { // The next page resumes within this list.
@@ -171,17 +183,44 @@ func (x *exporter) run(from ExportCursor) error {
 		}
 
 		from.Neighbor = 0
-		isTreePage := isList && len(page) > 0
-		if x.rows.moved || isTreePage {
-			x.rows.moved = false
-			ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
-		} else {
-			ok = x.rows.Next()
-		}
+		ok = x.advance(x.out.Next.Row, sources)
 	}
 
 	x.out.Done = true
 	return x.rows.Error()
+}
+
+// readRow exports what the query selects from the current row. If that is a list, it starts at the given neighbor ID.
+func (x *exporter) readRow(key []byte, first uint64) error {
+	if x.q.Counters {
+		if !codec.HoldsCounters(key) {
+			return nil
+		}
+		return x.readCounters(key, x.addCounter)
+	}
+
+	l, page, isList := codec.ParseListKey(key)
+	selectsDir := l.Dir == graph.Out || x.q.Owner.Type != 0
+	if !isList || len(page) > 0 || !selectsDir || !x.selects(l.Type) {
+		return nil
+	}
+	return x.readList(l, first)
+}
+
+// advance moves from the row with the given key to the next one that may be of use. It skips the B-tree pages of a
+// list. If types is not empty, it also skips the rows that belong to no vertex of those types.
+func (x *exporter) advance(key []byte, types []graph.VertexType) (ok bool) {
+	if len(types) > 0 {
+		if next := codec.SkipToTypes(key, types); next != nil {
+			return x.rows.SeekGE(next)
+		}
+	}
+
+	if l, page, isList := codec.ParseListKey(key); isList && (x.rows.moved || len(page) > 0) {
+		x.rows.moved = false
+		return x.rows.SeekGE(codec.ListSpan(l).Upper)
+	}
+	return x.rows.Next()
 }
 
 // openList opens list l, whose head must be the current row.

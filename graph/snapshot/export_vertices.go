@@ -28,6 +28,7 @@ func (x *exporter) readVertices(from ExportCursor) error {
 		ok = x.rows.Next()
 	}
 
+	types := []graph.VertexType{x.q.Vertices}
 	for n := 0; ok; n++ {
 		if x.full() || n == maxPageRows {
 			return nil
@@ -35,28 +36,12 @@ func (x *exporter) readVertices(from ExportCursor) error {
 
 		x.out.Next.Row = append(x.out.Next.Row[:0], x.rows.Key()...)
 		key := x.out.Next.Row
-		slot := x.out.Next.Slot()
-		span := codec.VertexTypeSpan(slot, x.q.Vertices)
-		l, page, isList := codec.ParseListKey(key)
-
-		switch {
-		case bytes.Compare(key, span.Lower) < 0:
-			ok = x.rows.SeekGE(span.Lower)
-		case bytes.Compare(key, span.Upper) >= 0:
-			ok = x.rows.SeekGE(codec.VertexTypeSpan(slot+1, x.q.Vertices).Lower)
-		case isList && len(page) > 0:
-			ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
-		default:
+		if codec.SkipToTypes(key, types) == nil {
 			if err := x.readValues(key); err != nil {
 				return err
 			}
-			if x.rows.moved {
-				x.rows.moved = false
-				ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
-			} else {
-				ok = x.rows.Next()
-			}
 		}
+		ok = x.advance(key, types)
 	}
 
 	x.out.Done = true
@@ -69,9 +54,9 @@ func (x *exporter) readValues(key []byte) error {
 		return x.readCounters(key, x.addMetric)
 	}
 
-	l, _, isList := codec.ParseListKey(key)
+	l, page, isList := codec.ParseListKey(key)
 	isVisible := l.Dir == graph.Out || l.Dir == graph.In
-	if !isList || !isVisible || !x.selects(l.Type) {
+	if !isList || len(page) > 0 || !isVisible || !x.selects(l.Type) {
 		return nil
 	}
 

@@ -188,3 +188,23 @@ func TestExportResumesAfterNeighborZero(t *testing.T) {
 		t.Errorf("exported %d edges, want %d", got, len(ms))
 	}
 }
+
+// A page of an export ends after 20,000 rows, so it can cover this store only if it skips the lists of the notes.
+func TestExportSkipsOtherVertexTypes(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	like, follow := node.EdgeType("like"), node.EdgeType("follow")
+	ms := []graph.Mutation{{Op: graph.OpAdd, Type: follow, Src: 1, Dst: 2}}
+	for note := range uint64(21_000) {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: note % 3, Dst: note})
+	}
+	node.MutateAll(ms)
+
+	pinSnapshots(node, 1, snapshot.CheckCut)
+	page, err := node.Store.Snapshots.ReadExport(t.Context(), snapshot.ID{Backup: 1},
+		snapshot.ExportQuery{Edges: follow}, snapshot.ExportCursor{})
+	graphtest.Must(t, err)
+	if !page.Done || len(page.Edges) != 1 {
+		t.Errorf("the first page has %d edges and ends in slot %d, want the whole export of one edge",
+			len(page.Edges), page.Next.Slot())
+	}
+}

@@ -3,6 +3,7 @@ package codec
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -59,6 +60,23 @@ func AppendVertexKey(b []byte, v graph.Vertex) []byte {
 // VertexTypeSpan returns the key range of a slot's vertices of one type.
 func VertexTypeSpan(slot graph.Slot, t graph.VertexType) kv.Span {
 	return kv.PrefixSpan(binary.BigEndian.AppendUint32(nil, uint32(slot)<<16|uint32(t)))
+}
+
+// SkipToTypes returns the lowest key after a data key at which a vertex of one of the given types could have a row. It
+// returns nil if key itself is such a row. types must be sorted, and must not be empty.
+func SkipToTypes(key []byte, types []graph.VertexType) []byte {
+	var prefix [4]byte
+	copy(prefix[:], key)
+	slot := graph.Slot(binary.BigEndian.Uint16(prefix[:]))
+
+	i, found := slices.BinarySearch(types, graph.VertexType(binary.BigEndian.Uint16(prefix[2:])))
+	switch {
+	case found:
+		return nil
+	case i == len(types):
+		return VertexTypeSpan(slot+1, types[0]).Lower
+	}
+	return VertexTypeSpan(slot, types[i]).Lower
 }
 
 // HashList returns a hash of a list's key, for tables in memory.
