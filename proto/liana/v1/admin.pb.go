@@ -534,7 +534,10 @@ type ExportEdgesResponse struct {
 	// At most 1,000 edges. Empty if the message only reports progress.
 	Edges []*Edge `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
 	// The progress as a fraction from 0 to 1.
-	Done          float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
+	Done float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
+	// If present, it holds the edges and `edges` is empty. The server uses this faster form only if the
+	// call has the gRPC header `liana-packed-export: 1`.
+	Packed        *PackedExport `protobuf:"bytes,3,opt,name=packed,proto3,oneof" json:"packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -583,6 +586,151 @@ func (x *ExportEdgesResponse) GetDone() float64 {
 	return 0
 }
 
+func (x *ExportEdgesResponse) GetPacked() *PackedExport {
+	if x != nil {
+		return x.Packed
+	}
+	return nil
+}
+
+// A sequence of edges, divided into runs. The edges of a run have the same source, type and destination type.
+type PackedExport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One element for each combination of an edge type and a destination type.
+	Groups []*PackedRuns `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	// For each run in turn, the index of the group that holds it.
+	Order         []uint32 `protobuf:"varint,2,rep,packed,name=order,proto3" json:"order,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackedExport) Reset() {
+	*x = PackedExport{}
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackedExport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackedExport) ProtoMessage() {}
+
+func (x *PackedExport) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackedExport.ProtoReflect.Descriptor instead.
+func (*PackedExport) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PackedExport) GetGroups() []*PackedRuns {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *PackedExport) GetOrder() []uint32 {
+	if x != nil {
+		return x.Order
+	}
+	return nil
+}
+
+// The runs of a PackedExport that have the same edge type and destination type.
+type PackedRuns struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The vertex type of the sources.
+	SrcType string `protobuf:"bytes,1,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
+	// The ID of each run's source. The list is empty if the sources have string IDs.
+	SrcIds []uint64 `protobuf:"fixed64,2,rep,packed,name=src_ids,json=srcIds,proto3" json:"src_ids,omitempty"`
+	// The ID of each run's source. The list is empty if the sources have integer IDs.
+	SrcStringIds []string `protobuf:"bytes,3,rep,name=src_string_ids,json=srcStringIds,proto3" json:"src_string_ids,omitempty"`
+	// The number of edges in each run.
+	Lengths []uint32 `protobuf:"varint,4,rep,packed,name=lengths,proto3" json:"lengths,omitempty"`
+	// An encoded PackedEdges with the edges of all runs. Their neighbors are the destinations. The field
+	// cannot have that type, because graph.proto depends on this file.
+	Edges         []byte `protobuf:"bytes,5,opt,name=edges,proto3" json:"edges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackedRuns) Reset() {
+	*x = PackedRuns{}
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackedRuns) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackedRuns) ProtoMessage() {}
+
+func (x *PackedRuns) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackedRuns.ProtoReflect.Descriptor instead.
+func (*PackedRuns) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PackedRuns) GetSrcType() string {
+	if x != nil {
+		return x.SrcType
+	}
+	return ""
+}
+
+func (x *PackedRuns) GetSrcIds() []uint64 {
+	if x != nil {
+		return x.SrcIds
+	}
+	return nil
+}
+
+func (x *PackedRuns) GetSrcStringIds() []string {
+	if x != nil {
+		return x.SrcStringIds
+	}
+	return nil
+}
+
+func (x *PackedRuns) GetLengths() []uint32 {
+	if x != nil {
+		return x.Lengths
+	}
+	return nil
+}
+
+func (x *PackedRuns) GetEdges() []byte {
+	if x != nil {
+		return x.Edges
+	}
+	return nil
+}
+
 // If a field is set, the export has only the metrics that match it, and no free-form counters.
 type ExportCountersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -596,7 +744,7 @@ type ExportCountersRequest struct {
 
 func (x *ExportCountersRequest) Reset() {
 	*x = ExportCountersRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +756,7 @@ func (x *ExportCountersRequest) String() string {
 func (*ExportCountersRequest) ProtoMessage() {}
 
 func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +769,7 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportCountersRequest) GetVertex() *Vertex {
@@ -649,7 +797,7 @@ type ExportCountersResponse struct {
 
 func (x *ExportCountersResponse) Reset() {
 	*x = ExportCountersResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +809,7 @@ func (x *ExportCountersResponse) String() string {
 func (*ExportCountersResponse) ProtoMessage() {}
 
 func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +822,7 @@ func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersResponse.ProtoReflect.Descriptor instead.
 func (*ExportCountersResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportCountersResponse) GetCounters() []*ExportedCounter {
@@ -714,7 +862,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -726,7 +874,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -739,7 +887,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportedCounter) GetVertex() *Vertex {
@@ -820,7 +968,7 @@ type ExportVerticesRequest struct {
 
 func (x *ExportVerticesRequest) Reset() {
 	*x = ExportVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +980,7 @@ func (x *ExportVerticesRequest) String() string {
 func (*ExportVerticesRequest) ProtoMessage() {}
 
 func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +993,7 @@ func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ExportVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportVerticesRequest) GetVertexType() string {
@@ -885,7 +1033,7 @@ type ExportedCount struct {
 
 func (x *ExportedCount) Reset() {
 	*x = ExportedCount{}
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -897,7 +1045,7 @@ func (x *ExportedCount) String() string {
 func (*ExportedCount) ProtoMessage() {}
 
 func (x *ExportedCount) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -910,7 +1058,7 @@ func (x *ExportedCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCount.ProtoReflect.Descriptor instead.
 func (*ExportedCount) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExportedCount) GetType() string {
@@ -953,7 +1101,7 @@ type ExportVerticesResponse struct {
 
 func (x *ExportVerticesResponse) Reset() {
 	*x = ExportVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -965,7 +1113,7 @@ func (x *ExportVerticesResponse) String() string {
 func (*ExportVerticesResponse) ProtoMessage() {}
 
 func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -978,7 +1126,7 @@ func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ExportVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExportVerticesResponse) GetVertices() []*ExportedVertex {
@@ -1008,7 +1156,7 @@ type ExportedVertex struct {
 
 func (x *ExportedVertex) Reset() {
 	*x = ExportedVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1168,7 @@ func (x *ExportedVertex) String() string {
 func (*ExportedVertex) ProtoMessage() {}
 
 func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1181,7 @@ func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedVertex.ProtoReflect.Descriptor instead.
 func (*ExportedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExportedVertex) GetId() string {
@@ -1058,7 +1206,7 @@ type ListHiddenVerticesRequest struct {
 
 func (x *ListHiddenVerticesRequest) Reset() {
 	*x = ListHiddenVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1218,7 @@ func (x *ListHiddenVerticesRequest) String() string {
 func (*ListHiddenVerticesRequest) ProtoMessage() {}
 
 func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1231,7 @@ func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 type ListHiddenVerticesResponse struct {
@@ -1098,7 +1246,7 @@ type ListHiddenVerticesResponse struct {
 
 func (x *ListHiddenVerticesResponse) Reset() {
 	*x = ListHiddenVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1258,7 @@ func (x *ListHiddenVerticesResponse) String() string {
 func (*ListHiddenVerticesResponse) ProtoMessage() {}
 
 func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1271,7 @@ func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListHiddenVerticesResponse) GetVertices() []*HiddenVertex {
@@ -1154,7 +1302,7 @@ type HiddenVertex struct {
 
 func (x *HiddenVertex) Reset() {
 	*x = HiddenVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1166,7 +1314,7 @@ func (x *HiddenVertex) String() string {
 func (*HiddenVertex) ProtoMessage() {}
 
 func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1179,7 +1327,7 @@ func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HiddenVertex.ProtoReflect.Descriptor instead.
 func (*HiddenVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HiddenVertex) GetVertex() *Vertex {
@@ -1211,7 +1359,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1371,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1384,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 type GetStatusResponse struct {
@@ -1252,7 +1400,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1412,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1425,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1340,7 +1488,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +1500,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +1513,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1452,7 +1600,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1464,7 +1612,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1477,7 +1625,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1543,10 +1691,22 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x04step\x18\v \x01(\tR\x04step\"R\n" +
 	"\x12ExportEdgesRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12(\n" +
-	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"O\n" +
+	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x8f\x01\n" +
 	"\x13ExportEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\x01R\x04done\"d\n" +
+	"\x04done\x18\x02 \x01(\x01R\x04done\x123\n" +
+	"\x06packed\x18\x03 \x01(\v2\x16.liana.v1.PackedExportH\x00R\x06packed\x88\x01\x01B\t\n" +
+	"\a_packed\"R\n" +
+	"\fPackedExport\x12,\n" +
+	"\x06groups\x18\x01 \x03(\v2\x14.liana.v1.PackedRunsR\x06groups\x12\x14\n" +
+	"\x05order\x18\x02 \x03(\rR\x05order\"\x96\x01\n" +
+	"\n" +
+	"PackedRuns\x12\x19\n" +
+	"\bsrc_type\x18\x01 \x01(\tR\asrcType\x12\x17\n" +
+	"\asrc_ids\x18\x02 \x03(\x06R\x06srcIds\x12$\n" +
+	"\x0esrc_string_ids\x18\x03 \x03(\tR\fsrcStringIds\x12\x18\n" +
+	"\alengths\x18\x04 \x03(\rR\alengths\x12\x14\n" +
+	"\x05edges\x18\x05 \x01(\fR\x05edges\"d\n" +
 	"\x15ExportCountersRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12!\n" +
 	"\fvertex_types\x18\x02 \x03(\tR\vvertexTypes\"c\n" +
@@ -1646,7 +1806,7 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 	return file_liana_v1_admin_proto_rawDescData
 }
 
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_liana_v1_admin_proto_goTypes = []any{
 	(*GetSchemaRequest)(nil),           // 0: liana.v1.GetSchemaRequest
 	(*GetSchemaResponse)(nil),          // 1: liana.v1.GetSchemaResponse
@@ -1656,60 +1816,64 @@ var file_liana_v1_admin_proto_goTypes = []any{
 	(*CheckResponse)(nil),              // 5: liana.v1.CheckResponse
 	(*ExportEdgesRequest)(nil),         // 6: liana.v1.ExportEdgesRequest
 	(*ExportEdgesResponse)(nil),        // 7: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),      // 8: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil),     // 9: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),            // 10: liana.v1.ExportedCounter
-	(*ExportVerticesRequest)(nil),      // 11: liana.v1.ExportVerticesRequest
-	(*ExportedCount)(nil),              // 12: liana.v1.ExportedCount
-	(*ExportVerticesResponse)(nil),     // 13: liana.v1.ExportVerticesResponse
-	(*ExportedVertex)(nil),             // 14: liana.v1.ExportedVertex
-	(*ListHiddenVerticesRequest)(nil),  // 15: liana.v1.ListHiddenVerticesRequest
-	(*ListHiddenVerticesResponse)(nil), // 16: liana.v1.ListHiddenVerticesResponse
-	(*HiddenVertex)(nil),               // 17: liana.v1.HiddenVertex
-	(*GetStatusRequest)(nil),           // 18: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),          // 19: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),                // 20: liana.v1.ShardStatus
-	(*Backfill)(nil),                   // 21: liana.v1.Backfill
-	(*Vertex)(nil),                     // 22: liana.v1.Vertex
-	(*Edge)(nil),                       // 23: liana.v1.Edge
-	(Direction)(0),                     // 24: liana.v1.Direction
-	(*Health)(nil),                     // 25: liana.v1.Health
+	(*PackedExport)(nil),               // 8: liana.v1.PackedExport
+	(*PackedRuns)(nil),                 // 9: liana.v1.PackedRuns
+	(*ExportCountersRequest)(nil),      // 10: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil),     // 11: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),            // 12: liana.v1.ExportedCounter
+	(*ExportVerticesRequest)(nil),      // 13: liana.v1.ExportVerticesRequest
+	(*ExportedCount)(nil),              // 14: liana.v1.ExportedCount
+	(*ExportVerticesResponse)(nil),     // 15: liana.v1.ExportVerticesResponse
+	(*ExportedVertex)(nil),             // 16: liana.v1.ExportedVertex
+	(*ListHiddenVerticesRequest)(nil),  // 17: liana.v1.ListHiddenVerticesRequest
+	(*ListHiddenVerticesResponse)(nil), // 18: liana.v1.ListHiddenVerticesResponse
+	(*HiddenVertex)(nil),               // 19: liana.v1.HiddenVertex
+	(*GetStatusRequest)(nil),           // 20: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),          // 21: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),                // 22: liana.v1.ShardStatus
+	(*Backfill)(nil),                   // 23: liana.v1.Backfill
+	(*Vertex)(nil),                     // 24: liana.v1.Vertex
+	(*Edge)(nil),                       // 25: liana.v1.Edge
+	(Direction)(0),                     // 26: liana.v1.Direction
+	(*Health)(nil),                     // 27: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
-	22, // 0: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	23, // 1: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	22, // 2: liana.v1.ExportCountersRequest.vertex:type_name -> liana.v1.Vertex
-	10, // 3: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	22, // 4: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	12, // 5: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
-	24, // 6: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
-	14, // 7: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
-	17, // 8: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
-	22, // 9: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
-	20, // 10: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	25, // 11: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	21, // 12: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	0,  // 13: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	2,  // 14: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	4,  // 15: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	6,  // 16: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	8,  // 17: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	11, // 18: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
-	15, // 19: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
-	18, // 20: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	1,  // 21: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	3,  // 22: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	5,  // 23: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	7,  // 24: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	9,  // 25: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	13, // 26: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
-	16, // 27: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
-	19, // 28: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	21, // [21:29] is the sub-list for method output_type
-	13, // [13:21] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	24, // 0: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	25, // 1: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	8,  // 2: liana.v1.ExportEdgesResponse.packed:type_name -> liana.v1.PackedExport
+	9,  // 3: liana.v1.PackedExport.groups:type_name -> liana.v1.PackedRuns
+	24, // 4: liana.v1.ExportCountersRequest.vertex:type_name -> liana.v1.Vertex
+	12, // 5: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	24, // 6: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	14, // 7: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	26, // 8: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	16, // 9: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	19, // 10: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
+	24, // 11: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
+	22, // 12: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	27, // 13: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	23, // 14: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	0,  // 15: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	2,  // 16: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	4,  // 17: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	6,  // 18: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	10, // 19: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	13, // 20: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	17, // 21: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
+	20, // 22: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	1,  // 23: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	3,  // 24: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	5,  // 25: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	7,  // 26: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	11, // 27: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	15, // 28: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	18, // 29: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
+	21, // 30: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	23, // [23:31] is the sub-list for method output_type
+	15, // [15:23] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -1720,14 +1884,15 @@ func file_liana_v1_admin_proto_init() {
 	file_liana_v1_health_proto_init()
 	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
-	file_liana_v1_admin_proto_msgTypes[10].OneofWrappers = []any{}
+	file_liana_v1_admin_proto_msgTypes[7].OneofWrappers = []any{}
+	file_liana_v1_admin_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

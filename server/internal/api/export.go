@@ -39,7 +39,11 @@ func (s *adminService) ExportEdges(
 		return err
 	}
 
+	packed := hasHeader(stream.Context(), pb.PackedExportHeader)
 	return s.export(stream, first, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+		if packed && len(part.Edges) > 0 {
+			return sendPacked(stream, enc, part.Edges, done)
+		}
 		return sendInChunks(stream.Context(), enc, part.Edges, enc.encodeExportedEdge, func(edges []*pb.Edge) error {
 			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
 		})
@@ -230,10 +234,18 @@ func sendInChunks[Row, Wire any](
 	return nil
 }
 
-func (enc *encoder) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error) {
-	def, ok := enc.EdgeTypeByID(e.Type)
+func (sc schemaCodec) exportedType(t graph.EdgeType) (*graph.EdgeTypeDef, error) {
+	def, ok := sc.EdgeTypeByID(t)
 	if !ok {
-		return nil, kv.Corruptionf("edge type %d is not in the schema", e.Type)
+		return nil, kv.Corruptionf("edge type %d is not in the schema", t)
+	}
+	return def, nil
+}
+
+func (enc *encoder) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error) {
+	def, err := enc.exportedType(e.Type)
+	if err != nil {
+		return nil, err
 	}
 	out := &pb.Edge{
 		Src:  enc.vertex(graph.Vertex{Type: def.From, ID: e.Src}),

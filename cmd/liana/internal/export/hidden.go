@@ -167,7 +167,7 @@ func (r Reader) hiddenEdges(
 			}
 			return nil
 		}
-		if err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, req, visit); err != nil {
+		if err := r.receiveEdges(ctx, req, visit); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -64,12 +65,25 @@ func (r Reader) Edges(ctx context.Context, edgeType string, fn func(*lianav1.Edg
 	}
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
 	defer sink.bar.Clear()
-	err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, &lianav1.ExportEdgesRequest{Type: edgeType},
+	err := r.receiveEdges(ctx, &lianav1.ExportEdgesRequest{Type: edgeType},
 		func(resp *lianav1.ExportEdgesResponse) error {
 			return sink.add(slices.DeleteFunc(resp.GetEdges(),
 				func(e *lianav1.Edge) bool { return !r.Filter.Matches(e.GetSrc(), e.GetDst()) }), resp.GetDone())
 		})
 	return sink.count, err
+}
+
+// receiveEdges calls visit with each message of an export. It asks for the packed form, and unpacks it for visit.
+func (r Reader) receiveEdges(
+	ctx context.Context, req *lianav1.ExportEdgesRequest, visit func(*lianav1.ExportEdgesResponse) error,
+) error {
+	ctx = metadata.AppendToOutgoingContext(ctx, lianav1.PackedExportHeader, "1")
+	return cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, req, func(resp *lianav1.ExportEdgesResponse) error {
+		if !resp.Unpack() {
+			return cli.ErrMalformedPage
+		}
+		return visit(resp)
+	})
 }
 
 // Counters calls fn for each counter and returns the number of counters.

@@ -77,7 +77,7 @@ func (r Reader) readHiddenVertex(
 	ctx context.Context, v *lianav1.Vertex, edgeType string, sink *rowSink[*lianav1.Edge],
 ) error {
 	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: v}
-	err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, req,
+	err := r.receiveEdges(ctx, req,
 		func(resp *lianav1.ExportEdgesResponse) error { return sink.add(resp.GetEdges(), -1) })
 	if status.Code(err) == codes.PermissionDenied {
 		r.Console.Logf("%s is hidden, so its export needs an API key with the admin role", cli.FormatVertex(v))
