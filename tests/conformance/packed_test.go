@@ -19,20 +19,20 @@ import (
 
 // pageDamages change a valid page so that its columns no longer fit together.
 var pageDamages = map[string]func(*pb.PackedEdges){
-	"no IDs":             func(p *pb.PackedEdges) { p.NeighborStringIds = nil },
-	"too few IDs":        func(p *pb.PackedEdges) { p.NeighborStringIds = p.NeighborStringIds[1:] },
-	"too many IDs":       func(p *pb.PackedEdges) { p.NeighborStringIds = append(p.NeighborStringIds, "d") },
-	"two columns of IDs": func(p *pb.PackedEdges) { p.NeighborIds = []uint64{1, 2, 3} },
-	"divided IDs":        func(p *pb.PackedEdges) { p.NeighborIds, p.NeighborStringIds = []uint64{1, 2}, []string{"c"} },
-	"no times":           func(p *pb.PackedEdges) { p.Times = nil },
-	"short expiry":       func(p *pb.PackedEdges) { p.ExpireAt = p.ExpireAt[1:] },
-	"short labels":       func(p *pb.PackedEdges) { p.LabelCounts = p.LabelCounts[:2] },
-	"long properties":    func(p *pb.PackedEdges) { p.PropertyCounts = append(p.PropertyCounts, 0) },
-	"huge count":         func(p *pb.PackedEdges) { p.PropertyCounts[1] = 1 << 31 },
-	"unused strings":     func(p *pb.PackedEdges) { p.LabelCounts = nil },
-	"short text":         func(p *pb.PackedEdges) { p.Text = p.Text[:len(p.Text)-1] },
-	"long text":          func(p *pb.PackedEdges) { p.Text = append(p.Text, 'x') },
-	"wrapping lengths":   func(p *pb.PackedEdges) { p.TextLengths[0], p.TextLengths[1] = math.MaxUint32, 5 },
+	"no IDs":           func(p *pb.PackedEdges) { p.NeighborStringIds = nil },
+	"too few IDs":      func(p *pb.PackedEdges) { p.NeighborStringIds = p.NeighborStringIds[1:] },
+	"too many IDs":     func(p *pb.PackedEdges) { p.NeighborStringIds = append(p.NeighborStringIds, "d") },
+	"two ID columns":   func(p *pb.PackedEdges) { p.NeighborIds = []uint64{1, 2, 3} },
+	"divided IDs":      func(p *pb.PackedEdges) { p.NeighborIds, p.NeighborStringIds = []uint64{1, 2}, []string{"c"} },
+	"no times":         func(p *pb.PackedEdges) { p.Times = nil },
+	"short expiry":     func(p *pb.PackedEdges) { p.ExpireAt = p.ExpireAt[1:] },
+	"short labels":     func(p *pb.PackedEdges) { p.LabelCounts = p.LabelCounts[:2] },
+	"long properties":  func(p *pb.PackedEdges) { p.PropertyCounts = append(p.PropertyCounts, 0) },
+	"huge count":       func(p *pb.PackedEdges) { p.PropertyCounts[1] = 1 << 31 },
+	"unused strings":   func(p *pb.PackedEdges) { p.LabelCounts = nil },
+	"short text":       func(p *pb.PackedEdges) { p.Text = p.Text[:len(p.Text)-1] },
+	"long text":        func(p *pb.PackedEdges) { p.Text = append(p.Text, 'x') },
+	"wrapping lengths": func(p *pb.PackedEdges) { p.TextLengths[0], p.TextLengths[1] = math.MaxUint32, 5 },
 }
 
 // refusal tells a client's own error from a crash, which a driver reports with the same kind.

@@ -47,6 +47,7 @@ func TestUnpackMergesTheRunsOfAnExport(t *testing.T) {
 }
 
 func TestUnpackRejectsMalformedExports(t *testing.T) {
+	withoutIDs := &PackedEdges{Times: []int64{1}}
 	incoming := &PackedEdges{Incoming: true, NeighborIds: []uint64{1}, Times: []int64{1}}
 	for name, damage := range map[string]func(*PackedExport){
 		"unknown group":      func(p *PackedExport) { p.Order[1] = 2 },
@@ -57,7 +58,7 @@ func TestUnpackRejectsMalformedExports(t *testing.T) {
 		"long run":           func(p *PackedExport) { p.Groups[0].Lengths[1] = 2 },
 		"unused edge":        func(p *PackedExport) { p.Groups[0].Lengths[0] = 1 },
 		"truncated edges":    func(p *PackedExport) { p.Groups[0].Edges = p.Groups[0].Edges[:3] },
-		"no neighbors":       func(p *PackedExport) { p.Groups[1].Edges = encodeEdges(t, &PackedEdges{Times: []int64{1}}) },
+		"no neighbors":       func(p *PackedExport) { p.Groups[1].Edges = encodeEdges(t, withoutIDs) },
 		"incoming edges":     func(p *PackedExport) { p.Groups[1].Edges = encodeEdges(t, incoming) },
 	} {
 		resp := &ExportEdgesResponse{Packed: sampleExport(t)}
