@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 
@@ -226,6 +227,9 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 	if err := flags.resolveFormat(); err != nil {
 		return err
 	}
+
+	// An export keeps little in memory, so by default the garbage collector would run every few thousand rows.
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 
 	if flags.file == "" {
 		n, err := write(cli.EscapeForTerminal(env.Stdout))
