@@ -238,20 +238,9 @@ func NewCounterWriter(format string, w io.Writer) Writer[*lianav1.ExportedCounte
 	return newRowWriter(format, w, counterLayout)
 }
 
-// rowGroupSize is the number of rows per Parquet row group. It bounds memory use.
-const rowGroupSize = 100_000
-
 func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l layout[Row, Columns]) Writer[Row] {
 	if format == "parquet" {
-		file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)),
-			parquet.MaxRowsPerRowGroup(rowGroupSize))
-		return Writer[Row]{
-			Flush: file.Close,
-			Write: func(r Row) error {
-				_, err := file.Write([]Columns{l.columns(r)})
-				return err
-			},
-		}
+		return newParquetWriter(w, l.columns)
 	}
 
 	if format == "jsonl" {
@@ -259,6 +248,41 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 		return Writer[Row]{Flush: buffered.Flush, Write: func(r Row) error { return WriteJSONLine(buffered, r) }}
 	}
 	return newCSVWriter(w, l.header, l.record)
+}
+
+const (
+	// rowGroupSize is the number of rows per Parquet row group. It bounds memory use.
+	rowGroupSize = 100_000
+	// parquetBatchSize is the number of rows that the library gets at once. Each call has a cost for every column.
+	parquetBatchSize = 256
+)
+
+func newParquetWriter[Row, Columns any](w io.Writer, columns func(Row) Columns) Writer[Row] {
+	file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)),
+		parquet.MaxRowsPerRowGroup(rowGroupSize))
+
+	var batch []Columns
+	writeBatch := func() error {
+		_, err := file.Write(batch)
+		batch = batch[:0]
+		return err
+	}
+
+	return Writer[Row]{
+		Write: func(r Row) error {
+			batch = append(batch, columns(r))
+			if len(batch) < parquetBatchSize {
+				return nil
+			}
+			return writeBatch()
+		},
+		Flush: func() error {
+			if err := writeBatch(); err != nil {
+				return err
+			}
+			return file.Close()
+		},
+	}
 }
 
 func newCSVWriter[Row any](w io.Writer, header []string, record func(Row) []string) Writer[Row] {

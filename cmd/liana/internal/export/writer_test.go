@@ -1,11 +1,14 @@
 package export
 
 import (
+	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/parquet-go/parquet-go"
 	"google.golang.org/protobuf/proto"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -82,6 +85,28 @@ func checkFields[Row proto.Message](t *testing.T, empty Row, newWriter func(io.W
 		fieldtest.Change(changed, path)
 		if write(changed) == unchanged {
 			t.Errorf("the file lacks the field %s of %T", path, row)
+		}
+	}
+}
+
+func TestParquetHasEveryRowOfEveryBatch(t *testing.T) {
+	for _, n := range []int{0, parquetBatchSize, 2*parquetBatchSize + 1} {
+		var out bytes.Buffer
+		w := NewEdgeWriter("parquet", &out, false)
+		var want []ParquetEdge
+		for i := range int64(n) {
+			want = append(want, ParquetEdge{Time: i})
+			if err := w.Write(&lianav1.Edge{Time: i}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := w.Flush(); err != nil {
+			t.Fatal(err)
+		}
+
+		got, err := parquet.Read[ParquetEdge](bytes.NewReader(out.Bytes()), int64(out.Len()))
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("wrote %d rows, and read %d others with the error %v", n, len(got), err)
 		}
 	}
 }
