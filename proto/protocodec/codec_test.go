@@ -9,6 +9,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/proto/prototest"
 )
 
 func like() *pb.Edge {
@@ -76,7 +77,7 @@ func FuzzUnmarshal(f *testing.F) {
 	types := generatedTypes()
 	rng := rand.New(rand.NewPCG(3, 4))
 	for i, typ := range types {
-		encoded, err := proto.Marshal(randomMessage(rng, typ.New(), 2))
+		encoded, err := proto.Marshal(prototest.Fill(rng, typ.New(), 2))
 		if err != nil {
 			f.Fatal(err)
 		}
