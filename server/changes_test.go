@@ -2,7 +2,10 @@ package server
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +14,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
@@ -283,5 +288,42 @@ func TestInvalidWatchReportsField(t *testing.T) {
 	}
 	if m, err := s.Recv(); err != nil || m.ResumeToken != "here" {
 		t.Error(fmt.Sprint(m), err)
+	}
+}
+
+// The changes of a watch reach the JSON encoder in their wire format.
+func TestJSONWatchHasTheChangesOfGRPC(t *testing.T) {
+	const likes = 20
+	r := serveBackend(t, openGraph(t), nil)
+	addLargeLikes(t, r, 7, likes)
+
+	req := &pb.WatchRequest{Start: pb.WatchStart_WATCH_START_OLDEST}
+	stream, err := pb.NewChangesClient(r.conn).Watch(testCtx(t), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var want []*pb.Change
+	for len(want) < likes {
+		m, err := stream.Recv()
+		if err != nil {
+			t.Fatal(err)
+		}
+		want = append(want, m.GetChanges()...)
+	}
+
+	var got []*pb.Change
+	resp := doHTTP(t, r.Server, "GET", "/v1/changes:watch?start=WATCH_START_OLDEST&until_caught_up=true", "")
+	for line := range strings.Lines(resp.text) {
+		var envelope struct{ Result json.RawMessage }
+		m := new(pb.WatchResponse)
+		err := json.Unmarshal([]byte(line), &envelope)
+		if err := errors.Join(err, protojson.Unmarshal(envelope.Result, m)); err != nil {
+			t.Fatalf("%.100s: %v", line, err)
+		}
+		got = append(got, m.GetChanges()...)
+	}
+
+	if !slices.EqualFunc(got, want, func(a, b *pb.Change) bool { return proto.Equal(a, b) }) {
+		t.Errorf("the %d changes in JSON differ from the %d of gRPC", len(got), len(want))
 	}
 }

@@ -82,27 +82,31 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 		return c.errClosed
 	}
 	defer c.running.Release(1)
-	response, err := m.handle(m.impl, ctx, func(req any) error { return shallowCopy(req, args) }, c.unary)
+
+	decode := func(req any) error {
+		shallowCopy(req, args)
+		return nil
+	}
+	response, err := m.handle(m.impl, ctx, decode, c.unary)
 	if err != nil {
 		return err
 	}
-	return shallowCopy(reply, response)
+
+	shallowCopy(reply, response)
+	return nil
 }
 
 // shallowCopy copies the top-level fields of a message. Nested values are shared, so a sender must not
-// modify a message after sending it. Watch sends already encoded data as protobuf unknown fields.
-// shallowCopy decodes those, so the receiver sees the same message as a remote client would.
-func shallowCopy(to, from any) error {
+// modify a message after sending it. Watch sends already encoded changes as protobuf unknown fields.
+// They stay encoded, because package wirejson writes them as they are.
+func shallowCopy(to, from any) {
 	dst := to.(proto.Message).ProtoReflect()
 	src := from.(proto.Message).ProtoReflect()
 	src.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		dst.Set(f, v)
 		return true
 	})
-	if encoded := src.GetUnknown(); len(encoded) > 0 {
-		return proto.UnmarshalOptions{Merge: true}.Unmarshal(encoded, dst.Interface())
-	}
-	return nil
+	dst.SetUnknown(src.GetUnknown())
 }
 
 // NewStream implements grpc.ClientConnInterface. It supports only server-streaming methods.
@@ -179,7 +183,8 @@ func (c *clientSide) RecvMsg(m any) error {
 	select {
 	case response := <-c.responses:
 		c.holding = true
-		return shallowCopy(m, response)
+		shallowCopy(m, response)
+		return nil
 	case <-c.done:
 		if c.err != nil {
 			return c.err
@@ -204,7 +209,8 @@ func (s *serverSide) RecvMsg(m any) error {
 		return io.EOF
 	}
 	s.requestRead = true
-	return shallowCopy(m, s.call.request)
+	shallowCopy(m, s.call.request)
+	return nil
 }
 
 // SendMsg returns when the caller asks for the next message. As with gRPC, the time to encode a message is

@@ -52,6 +52,7 @@ func New(cfg Config) (*Adapter, error) {
 	a := &Adapter{cfg: cfg}
 	a.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler()),
+		runtime.WithWriteContentLength(), // A response in chunks would take one more system call.
 		runtime.WithErrorHandler(handleRPCError),
 		runtime.WithRoutingErrorHandler(handleRoutingError),
 		runtime.WithUnescapingMode(runtime.UnescapingModeAllExceptSlash),

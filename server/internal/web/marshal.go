@@ -2,13 +2,15 @@ package web
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/proto/wirejson"
 )
 
 // maxDepth limits message nesting in a request body. The API needs five levels.
@@ -21,31 +23,35 @@ type marshaler struct {
 }
 
 func newMarshaler() *marshaler {
-	return &marshaler{runtime.JSONPb{
-		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true},
-		UnmarshalOptions: protojson.UnmarshalOptions{RecursionLimit: maxDepth},
-	}}
+	return &marshaler{runtime.JSONPb{UnmarshalOptions: protojson.UnmarshalOptions{RecursionLimit: maxDepth}}}
 }
 
 // StreamContentType returns the content type of streaming responses.
 func (*marshaler) StreamContentType(any) string { return "application/x-ndjson" }
 
-// Marshal encodes v as compact JSON and ends a unary response with a newline. In a stream,
-// grpc-gateway adds the newlines.
-func (m *marshaler) Marshal(v any) ([]byte, error) {
-	b, err := m.JSONPb.Marshal(v)
+// Marshal encodes a unary response, which it ends with a newline, or a line of a stream. grpc-gateway passes the
+// latter as a map with one entry, and adds the newline.
+func (*marshaler) Marshal(v any) ([]byte, error) {
+	switch v := v.(type) {
+	case proto.Message:
+		return enclose("", v, '\n')
+	case map[string]proto.Message:
+		return enclose(`{"error":`, v["error"], '}')
+	case map[string]any:
+		if result, ok := v["result"].(proto.Message); ok {
+			return enclose(`{"result":`, result, '}')
+		}
+	}
+	return nil, fmt.Errorf("cannot encode %T: not a protocol buffer", v)
+}
+
+// enclose returns the JSON of m between a prefix and a suffix.
+func enclose(prefix string, m proto.Message, suffix byte) ([]byte, error) {
+	b, err := wirejson.Options{}.Append([]byte(prefix), m)
 	if err != nil {
 		return nil, err
 	}
-	var out bytes.Buffer
-	out.Grow(len(b) + 1)
-	if err := json.Compact(&out, b); err != nil {
-		return nil, err
-	}
-	if _, isUnary := v.(proto.Message); isUnary {
-		out.WriteByte('\n')
-	}
-	return out.Bytes(), nil
+	return append(b, suffix), nil
 }
 
 // NewDecoder returns a decoder that reads all of r as one message.
