@@ -13,7 +13,7 @@ plugins:
   - local: ["go", "run", "./onepass/protoc-gen-onepass"]
     out: .
     opt: paths=source_relative
-    types: [liana.v1.Graph, liana.v1.Counters, liana.v1.CallFrame, peer.v1.Request, peer.v1.Response]
+    types: [liana.v1.Graph, liana.v1.Counters, liana.v1.Changes, liana.v1.CallFrame, peer.v1.Request, peer.v1.Response]
     # buf treats the files of nested messages as imports.
     include_imports: true
     exclude_types: [google.api]

@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/watch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/proto/protocodec"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -215,8 +214,8 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 // change is encoded once, and all watchers share the bytes.
 type encodedChange []byte
 
-// changesField is the field number of WatchResponse.changes.
-const changesField = 1
+// usualChangeBytes has room for a change with integer IDs and without properties.
+const usualChangeBytes = 96
 
 func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
 	if sc.ChangeDropped(c) {
@@ -226,10 +225,8 @@ func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	size := proto.Size(out)
-	b := protowire.AppendTag(make([]byte, 0, size+protowire.SizeTag(changesField)+protowire.SizeVarint(uint64(size))),
-		changesField, protowire.BytesType)
-	b, err = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(protowire.AppendVarint(b, uint64(size)), out)
+
+	b, err := protocodec.Append(make([]byte, 0, usualChangeBytes), &pb.WatchResponse{Changes: []*pb.Change{out}})
 	return encodedChange(b), err
 }
 
