@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
@@ -20,6 +21,11 @@ func ShellVertex(v *lianav1.Vertex) string { return shellword.Quote(v.GetType() 
 
 // isUnprintable reports whether r must not reach a terminal within a text that may have several lines and columns.
 func isUnprintable(r rune) bool { return !strconv.IsPrint(r) && r != '\n' && r != '\t' }
+
+// isPrintableASCII is a quick test for the most common text that needs no escapes.
+func isPrintableASCII(text []byte) bool {
+	return !slices.ContainsFunc(text, func(c byte) bool { return c < ' ' || c > '~' })
+}
 
 // EscapeUnprintable replaces each unprintable character with its escape sequence in JSON, and invalid UTF-8 with
 // U+FFFD. Compact or indented JSON keeps its meaning, because it has such characters only in strings.

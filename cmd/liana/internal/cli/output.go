@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -10,11 +12,11 @@ import (
 	"text/tabwriter"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/proto/wirejson"
 )
 
 // Printer writes the result of a command, either as a table or as one JSON document.
@@ -54,28 +56,31 @@ func (p Printer) Value(v any, table func(w io.Writer)) error {
 	return nil
 }
 
+// tableBufferBytes is the size of the writes of a long table.
+const tableBufferBytes = 64 << 10
+
 // Table aligns and prints the tab-separated cells that fill writes.
 func (p Printer) Table(fill func(w io.Writer)) error {
-	tw := tabwriter.NewWriter(p.W, 0, 4, 2, ' ', 0)
+	buffered := bufio.NewWriterSize(p.W, tableBufferBytes) // A tabwriter writes each cell and each padding separately.
+	tw := tabwriter.NewWriter(buffered, 0, 4, 2, ' ', 0)
 	fill(tw)
-	if err := tw.Flush(); err != nil {
+	if err := cmp.Or(tw.Flush(), buffered.Flush()); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}
 	return nil
 }
 
-// MarshalJSON encodes m with the field names of the .proto files, including empty fields. It
-// compacts the result because protojson deliberately randomizes whitespace.
+// MarshalJSON encodes m as compact JSON with the field names of the .proto files, including empty fields. The
+// result has only printable characters.
 func MarshalJSON(m proto.Message) ([]byte, error) {
-	text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(m)
+	text, err := wirejson.Options{Nulls: true}.Append(nil, m)
 	if err != nil {
 		return nil, fmt.Errorf("writing JSON: %w", err)
 	}
-	var compact bytes.Buffer
-	if err := json.Compact(&compact, text); err != nil {
-		return nil, fmt.Errorf("writing JSON: %w", err)
+	if isPrintableASCII(text) {
+		return text, nil
 	}
-	return []byte(EscapeUnprintable(compact.String())), nil
+	return []byte(EscapeUnprintable(string(text))), nil
 }
 
 // FormatVertex formats v for display as type:id, such as "user:42". It applies Escape to the ID.

@@ -2,6 +2,7 @@ package export
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/base64"
 	"encoding/csv"
 	"encoding/json"
@@ -219,18 +220,27 @@ func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.
 // WriteJSONLine writes m as cli.MarshalJSON does, but omits the labels and expiry of an edge or a change if
 // they are empty. Most edge types have neither.
 func WriteJSONLine(w io.Writer, m proto.Message) error {
-	text, err := cli.MarshalJSON(m)
+	line, err := cli.MarshalJSON(m)
 	if err != nil {
 		return err
 	}
+
 	// No pattern can match inside a string or a map of properties, because each has an unescaped quote next
 	// to a bracket.
-	line := strings.Replace(string(text), `],"expire_at":"0"`, "]", 1)
-	for _, empty := range []string{`,"labels":[]`, `,"old_labels":[]`} {
-		line = strings.Replace(line, empty, "", 1)
-	}
-	_, err = io.WriteString(w, line+"\n")
+	line = replaceInPlace(line, `],"expire_at":"0"`, "]")
+	line = replaceInPlace(line, `,"labels":[]`, "")
+	line = replaceInPlace(line, `,"old_labels":[]`, "")
+	_, err = w.Write(append(line, '\n'))
 	return err
+}
+
+// replaceInPlace replaces the first occurrence of old in text with a shorter string.
+func replaceInPlace(text []byte, old, shorter string) []byte {
+	before, after, found := bytes.Cut(text, []byte(old))
+	if !found {
+		return text
+	}
+	return append(append(before, shorter...), after...)
 }
 
 // NewCounterWriter is like NewEdgeWriter, but for counters.

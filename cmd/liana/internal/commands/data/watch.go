@@ -65,7 +65,9 @@ sees the effects of all printed changes.`,
 			if flags.printTokens && !env.Out.JSON {
 				return cli.Usagef("--print-tokens requires -o json")
 			}
-			err = runWatch(cmd.Context(), env, flags, request)
+
+			w := &watcher{watchFlags: flags, env: env, out: cli.NewLineBuffer(env.Stdout)}
+			err = cmp.Or(w.run(cmd.Context(), request), w.out.Flush())
 			if cmd.Context().Err() != nil {
 				return nil // An interrupt is the normal way to end a watch.
 			}
@@ -150,31 +152,39 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 // token. A newer token would skip the deletions of edges that the interrupted run had already printed.
 const snapshotPending = "snapshot"
 
-func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
+// A watcher runs one watch.
+type watcher struct {
+	*watchFlags
+	env *cli.Env
+	out cli.LineBuffer // flushed before each wait for changes
+}
+
+// run prints changes until the watch ends. The caller must flush w.out, even after an error.
+func (w *watcher) run(ctx context.Context, request *lianav1.WatchRequest) error {
 	if err := cli.CheckUTF8(request); err != nil {
 		return err
 	}
 
-	if !env.Out.JSON {
-		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION\tCAUSE")
+	if !w.env.Out.JSON {
+		fmt.Fprintln(w.env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION\tCAUSE")
 	}
 
 	lastReason := ""
-	env.Conn.OnRetry = func(err error) {
+	w.env.Conn.OnRetry = func(err error) {
 		if reason := status.Convert(err).Message(); reason != lastReason {
 			lastReason = reason
-			env.Logf("watch: %s; retrying", reason)
+			w.env.Logf("watch: %s; retrying", reason)
 		}
 	}
 
-	if flags.snapshot {
-		if err := takeSnapshot(ctx, env, flags, request); err != nil {
+	if w.snapshot {
+		if err := w.takeSnapshot(ctx, request); err != nil {
 			return err
 		}
 	}
 
-	request.UntilCaughtUp = flags.untilCaughtUp
-	stream, err := env.Changes().Watch(ctx, request)
+	request.UntilCaughtUp = w.untilCaughtUp
+	stream, err := w.env.Changes().Watch(ctx, request)
 	if err != nil {
 		return err
 	}
@@ -182,7 +192,7 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	readToken := ""
 	for {
 		m, err := stream.Recv()
-		if flags.untilCaughtUp && errors.Is(err, io.EOF) {
+		if w.untilCaughtUp && errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err != nil {
@@ -191,15 +201,17 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 
 		readToken = cmp.Or(m.GetToken(), readToken)
 		for _, change := range m.GetChanges() {
-			if err := printChange(env, change); err != nil {
+			if err := w.printChange(change); err != nil {
 				return err
 			}
 		}
 
-		if m.GetResumeToken() == "" {
-			continue
+		if token := m.GetResumeToken(); token != "" {
+			err = w.commitToken(token, readToken)
+		} else {
+			err = w.out.Flush()
 		}
-		if err := commitToken(env, flags, m.GetResumeToken(), readToken); err != nil {
+		if err != nil {
 			return err
 		}
 	}
@@ -207,10 +219,10 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 
 // takeSnapshot prints the existing edges. It sets request.ResumeToken to a token that predates the
 // snapshot, so that resuming from it misses no changes.
-func takeSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
+func (w *watcher) takeSnapshot(ctx context.Context, request *lianav1.WatchRequest) error {
 	streamCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := env.Changes().Watch(streamCtx, request)
+	stream, err := w.env.Changes().Watch(streamCtx, request)
 	if err != nil {
 		return err
 	}
@@ -221,24 +233,28 @@ func takeSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags, request 
 	cancel()
 
 	request.ResumeToken = m.GetResumeToken()
-	if err := flags.save(request.ResumeToken, snapshotPending); err != nil {
+	if err := w.save(request.ResumeToken, snapshotPending); err != nil {
 		return err
 	}
 
-	if err := printSnapshot(ctx, env, request); err != nil {
+	if err := w.printSnapshot(ctx, request); err != nil {
 		return err
 	}
-	return commitToken(env, flags, request.ResumeToken, m.GetToken())
+	return w.commitToken(request.ResumeToken, m.GetToken())
 }
 
 // commitToken records that all changes up to token have been printed. readToken is the watch's consistency token.
-func commitToken(env *cli.Env, flags *watchFlags, token, readToken string) error {
-	if flags.printTokens {
-		if _, err := fmt.Fprintf(env.Stdout, "{\"resume_token\":%q,\"token\":%q}\n", token, readToken); err != nil {
+func (w *watcher) commitToken(token, readToken string) error {
+	if w.printTokens {
+		if _, err := fmt.Fprintf(w.out, "{\"resume_token\":%q,\"token\":%q}\n", token, readToken); err != nil {
 			return err
 		}
 	}
-	return flags.save(token)
+
+	if err := w.out.Flush(); err != nil {
+		return err
+	}
+	return w.save(token)
 }
 
 // save writes the progress file, if there is one.
@@ -250,9 +266,9 @@ func (f *watchFlags) save(words ...string) error {
 }
 
 // printSnapshot prints all existing edges that match the filters.
-func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequest) error {
+func (w *watcher) printSnapshot(ctx context.Context, request *lianav1.WatchRequest) error {
 	if v := request.Vertex; v != nil {
-		schema, err := env.FetchSchema(ctx)
+		schema, err := w.env.FetchSchema(ctx)
 		if err != nil {
 			return err
 		}
@@ -262,7 +278,7 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 	}
 
 	filter := export.Filter{Vertex: request.Vertex, VertexTypes: request.VertexTypes}
-	reader := export.NewReader(env, export.Filter{}) // With a vertex, the reader would not take a snapshot.
+	reader := export.NewReader(w.env, export.Filter{}) // With a vertex, the reader would not take a snapshot.
 	reader.Console.HideProgress = true
 
 	kinds := request.EdgeTypes
@@ -275,18 +291,18 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 				return nil
 			}
 			change := &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e, Cause: lianav1.Cause_SNAPSHOT}
-			return printChange(env, change)
+			return w.printChange(change)
 		})
-		if err != nil {
+		if err := cmp.Or(err, w.out.Flush()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func printChange(env *cli.Env, change *lianav1.Change) error {
-	if env.Out.JSON {
-		return export.WriteJSONLine(env.Stdout, change)
+func (w *watcher) printChange(change *lianav1.Change) error {
+	if w.env.Out.JSON {
+		return export.WriteJSONLine(w.out, change)
 	}
 	var item, value string
 	if e := change.GetEdge(); e != nil {
@@ -295,7 +311,7 @@ func printChange(env *cli.Env, change *lianav1.Change) error {
 	} else {
 		item, value = cli.FormatCounter(change.GetCounter()), formatCounterChange(change)
 	}
-	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\t%s\n",
+	_, err := fmt.Fprintf(w.out, "%s\t%s\t%s\t%d\t%d\t%s\n",
 		change.GetKind(), item, value, change.GetSlot(), change.GetPosition(), change.GetCause())
 	return err
 }

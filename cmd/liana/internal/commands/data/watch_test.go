@@ -2,6 +2,7 @@ package data
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 	"testing"
 
@@ -11,10 +12,11 @@ import (
 
 func TestWatchEscapesControlCharacters(t *testing.T) {
 	var out bytes.Buffer
-	c := &cli.Env{Stdout: &out}
+	w := &watcher{env: new(cli.Env), out: cli.NewLineBuffer(&out)}
 	for key, want := range map[string]string{"é k:1": "é k:1", "a\x1b[2J\nb\t": `"a\x1b[2J\nb\t"`} {
 		out.Reset()
-		if err := printChange(c, &lianav1.Change{Counter: &lianav1.CounterRef{Key: key}}); err != nil {
+		err := w.printChange(&lianav1.Change{Counter: &lianav1.CounterRef{Key: key}})
+		if err := errors.Join(err, w.out.Flush()); err != nil {
 			t.Fatal(err)
 		}
 		if got := strings.Split(out.String(), "\t")[1]; got != want {
