@@ -26,6 +26,8 @@ import (
 type Archive struct {
 	store  kv.Store
 	shards map[uint32]*Shard
+
+	hasReplayedChanges bool
 }
 
 // New returns an Archive that uses store, which must be empty.

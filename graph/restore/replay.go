@@ -59,9 +59,15 @@ func (a *Archive) Replay(
 		return err
 	}
 
+	a.hasReplayedChanges = a.hasReplayedChanges || r.hasChanges
+
 	// A flush combines the merge operands of each list, which every later scan would otherwise have to repeat.
 	return a.store.Flush()
 }
+
+// HasReplayedChanges reports whether Replay has applied a change, a schema, a feature level or a step of a backfill.
+// If not, the edges and counters are still those of the backup.
+func (a *Archive) HasReplayedChanges() bool { return a.hasReplayedChanges }
 
 // A replayer applies the change archive to the shards of a backup.
 type replayer struct {
@@ -73,6 +79,8 @@ type replayer struct {
 	// schema is the newest schema that any shard had by the end of the replay. A shard logs a schema before
 	// the changes that use it, so all shards can adopt it at once.
 	schema *graph.Schema
+	// hasChanges is the result for Archive.HasReplayedChanges.
+	hasChanges bool
 
 	pending     map[uint32][]codec.Record // by shard
 	pendingSize int
@@ -147,7 +155,9 @@ func (r *replayer) setSchema(encoded []byte) error {
 	if omitted || s.Version <= r.schema.Version {
 		return nil
 	}
+
 	r.schema = s
+	r.hasChanges = true
 	return r.forEachShard(func(_ uint32, replica *replica) error {
 		_, err := r.apply(replica, codec.EncodeInit(s, 1)) // An initialized shard uses only the schema.
 		return err
@@ -160,6 +170,8 @@ func (r *replayer) raiseLevel(encoded []byte) error {
 	if err != nil {
 		return err
 	}
+
+	r.hasChanges = true
 	return r.forEachShard(func(_ uint32, replica *replica) error {
 		_, err := r.apply(replica, codec.EncodeRaiseLevel(level))
 		return err
@@ -170,6 +182,7 @@ func (r *replayer) add(ctx context.Context, rec *codec.Record) error {
 	id := r.shards[rec.Slot()].ID
 	r.pending[id] = append(r.pending[id], *rec)
 	r.pendingSize++
+	r.hasChanges = true
 	if r.pendingSize < maxPendingRecords {
 		return nil
 	}
@@ -205,6 +218,7 @@ func (r *replayer) finish(ctx context.Context) error {
 				step, ok, err := replica.machine.Views().Peek().NextBackfill(backfillVertices, backfillVertices)
 				if ok && err == nil {
 					more = true
+					r.hasChanges = true
 					_, err = r.apply(replica, step.Encode())
 				}
 				return err

@@ -24,8 +24,14 @@ const (
 	late   = until + 1
 )
 
-// replay applies the changes to an empty backup with two shards, and checks the result.
+// replay is like replayArchive, but returns the store.
 func replay(t *testing.T, changes ...change) kv.Store {
+	t.Helper()
+	return replayArchive(t, changes...).store
+}
+
+// replayArchive applies the changes to an empty backup with two shards, and checks the result.
+func replayArchive(t *testing.T, changes ...change) *Archive {
 	t.Helper()
 	a := New(kvtest.NewMem(graph.Merger()))
 	for _, d := range graph.InitialOwners(2) {
@@ -44,7 +50,7 @@ func replay(t *testing.T, changes ...change) kv.Store {
 	if r, err := a.Check(t.Context(), nil); err != nil || r.Faults+r.Skipped > 0 {
 		t.Fatalf("check = %+v, %v; want a clean result", r, err)
 	}
-	return a.store
+	return a
 }
 
 func stateChange(time int64, key, value []byte) change {
@@ -136,6 +142,29 @@ func TestReplayIncludesLateStringIDs(t *testing.T) {
 	for v, want := range map[graph.Vertex]string{tag: "go", unknown: ""} {
 		if got, err := codec.ReadStringID(store, v); err != nil || got != want {
 			t.Errorf("string ID of %v = %q, %v; want %q", v, got, err, want)
+		}
+	}
+}
+
+func TestHasReplayedChanges(t *testing.T) {
+	like := codec.Record{Kind: codec.RecAdd, List: graphtest.EdgeDef(1).ForwardList(1), Neighbor: 7, Time: 1}
+	schemaOf := func(version uint64) change {
+		schema := graph.DefaultSchema()
+		schema.Version = version
+		return stateChange(onTime, codec.AppendLocalKey(nil, 0, codec.LocalSchema), schema.Encode())
+	}
+
+	for name, test := range map[string]struct {
+		change change
+		want   bool
+	}{
+		"edge":         {change{onTime, like}, true},
+		"late edge":    {change{late, like}, false},
+		"new schema":   {schemaOf(5), true},
+		"known schema": {schemaOf(1), false},
+	} {
+		if got := replayArchive(t, test.change).HasReplayedChanges(); got != test.want {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
 		}
 	}
 }

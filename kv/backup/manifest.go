@@ -37,13 +37,32 @@ type Manifest struct {
 	Shards       []Shard `json:"shards"`
 	// Verified is true if the backup passed the checks of a restore before its manifest was written.
 	Verified bool `json:"verified,omitempty"`
+	// Totals is set if the backup is verified, and its check found nothing to repair. The manifest has the digests
+	// of all blocks, so that result holds for any copy whose checksums match. It is set only from verdictLevel on.
+	Totals *Totals `json:"totals,omitempty"`
 	// Rejected is true if the backup was verified, and has been found damaged since. It is set only from
-	// rejectedLevel on.
+	// verdictLevel on.
 	Rejected bool `json:"rejected,omitempty"`
 }
 
-// rejectedLevel is the lowest feature level whose binaries accept the field Manifest.Rejected.
-const rejectedLevel = 2
+// verdictLevel is the lowest feature level whose binaries accept the fields Totals and Rejected of a Manifest.
+const verdictLevel = 2
+
+// Totals holds what the check of a backup has counted. Forward and inverse edges count separately.
+type Totals struct {
+	Lists    uint64 `json:"lists"`
+	Edges    uint64 `json:"edges"`
+	Counters uint64 `json:"counters"`
+}
+
+// MarkVerified records that the backup has passed the checks of a restore. totals must be nil if they have found
+// faults, even if a restore can repair those.
+func (m *Manifest) MarkVerified(totals *Totals) {
+	m.Verified = true
+	if m.FeatureLevel >= verdictLevel {
+		m.Totals = totals
+	}
+}
 
 // IsFromService reports whether the backup service is known to have created the backup. Only the service verifies a
 // backup before it writes the manifest.

@@ -177,7 +177,7 @@ func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
 	return r.writeManifest(ctx, m)
 }
 
-// MarkUnverified clears Manifest.Verified in the stored manifest of a backup.
+// MarkUnverified undoes Manifest.MarkVerified in the stored manifest of a backup.
 func (r *Repository) MarkUnverified(ctx context.Context, name string) error {
 	m, err := r.Load(ctx, name)
 	if err != nil {
@@ -188,7 +188,8 @@ func (r *Repository) MarkUnverified(ctx context.Context, name string) error {
 	}
 
 	m.Verified = false
-	m.Rejected = m.FeatureLevel >= rejectedLevel
+	m.Totals = nil
+	m.Rejected = m.FeatureLevel >= verdictLevel
 	return r.writeManifest(ctx, m)
 }
 

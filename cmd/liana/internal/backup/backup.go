@@ -35,8 +35,8 @@ type backupInfo struct {
 	Verified bool `json:"verified"`
 	// WrittenBytes is the size of the new blocks. Only "backup create" sets it.
 	WrittenBytes *int64 `json:"written_bytes,omitempty"`
-	// Lists, Edges and Counters are set after a full verification. Forward and inverse edges count
-	// separately.
+	// Lists, Edges and Counters are set by a restore and a full verification. Forward and inverse edges
+	// count separately.
 	Lists    uint64 `json:"lists,omitempty"`
 	Edges    uint64 `json:"edges,omitempty"`
 	Counters uint64 `json:"counters,omitempty"`

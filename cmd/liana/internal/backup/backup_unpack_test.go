@@ -70,6 +70,10 @@ func TestBackupThatNeedsARepairIsAcceptedAndRepaired(t *testing.T) {
 
 	must(markRecovered(a))
 	must(a.Verify(t.Context()))
+	if totals := a.FaultlessTotals(); totals != nil {
+		t.Errorf("got the totals %+v, with which a restore would omit the check and the repair", totals)
+	}
+
 	must(a.RepairFaults(t.Context(), env))
 	if r := a.Report; r.Faults > 0 || r.Edges != 2*(likes+1) {
 		t.Errorf("got %d edges and the faults %q, want %d edges", r.Edges, r.Findings, 2*(likes+1))

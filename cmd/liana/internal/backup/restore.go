@@ -34,9 +34,10 @@ If you name a BACKUP, it is restored as it was taken, unless you add --to-time w
 If the archive shows that vertices were deleted after the chosen moment, the command lists them and
 stops. Add --keep-erased to delete them again before the upload, or --restore-erased to get them back.
 
-The backup is verified, as by "liana backup verify", and then uploaded. If a file is lost or corrupt,
-the same moment is restored from an older backup or from another copy of the changes, if LOCATION
-has one. The cluster serves nothing until it has all data. If the command fails, run it again.
+The backup is verified, as by "liana backup verify", and then uploaded. Only its checksums are verified
+if the backup service has checked it and no change is replayed. If a file is lost or corrupt, the same
+moment is restored from an older backup or from another copy of the changes, if LOCATION has one. The
+cluster serves nothing until it has all data. If the command fails, run it again.
 
 The cluster gets the backup's schema, including all limits. It gets the latest API keys in LOCATION,
 even with --to-time, and those of the node's auth.initial_keys_file. A revoked key stays revoked. If
@@ -109,6 +110,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	}
 
 	env.Logf("restoring the state of %s", cli.FormatTime(point.time))
+	point.trustsTotals = true
 	a, err := unpackBackup(ctx, env, repo, point, f.tempDir)
 	if err != nil {
 		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", point.Name, err))

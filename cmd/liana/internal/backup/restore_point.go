@@ -125,6 +125,8 @@ type RestorePoint struct {
 	time  int64 // Unix microseconds
 	// isLatest is true if this is the last moment that the location can restore.
 	isLatest bool
+	// trustsTotals omits the check of the data if the service has found no fault in the same data.
+	trustsTotals bool
 	// rollForward, if not nil, replays the changes instead of chain.
 	rollForward func(*restore.Archive) error
 }

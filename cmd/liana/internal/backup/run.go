@@ -104,15 +104,15 @@ func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string
 			m, _, err := copyCluster(ctx, env, repo, o.rateMiB, full)
 			return m, err
 		},
-		Verify: func(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error {
+		Verify: func(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (*backup.Totals, error) {
 			if err := archiver.CheckLevel("backup "+m.Name, m.FeatureLevel); err != nil {
-				return err
+				return nil, err
 			}
 			unpacked, err := unpackBackup(ctx, env, repo, RestorePoint{Manifest: m}, o.tempDir)
 			if err != nil {
-				return err
+				return nil, err
 			}
-			return unpacked.Close()
+			return unpacked.FaultlessTotals(), unpacked.Close()
 		},
 	})
 

@@ -92,9 +92,25 @@ func UnpackPoint(
 		return a, err
 	}
 
+	// The blocks have matched their digests, so these are the rows that the service checked. Nobody has checked the
+	// result of a replay.
 	r.bar.Clear()
+	if t := m.Totals; m.trustsTotals && t != nil && !a.HasReplayedChanges() {
+		env.Logf("the backup service has already checked the data of backup %s", m.Name)
+		a.Report = check.Report{Lists: t.Lists, Edges: t.Edges, Counters: t.Counters}
+		return a, nil
+	}
+
 	env.Logf("checking the data of backup %s", m.Name)
 	return a, a.Verify(ctx)
+}
+
+// FaultlessTotals returns the totals of a.Report, or nil if it has a fault, which each restore must find again.
+func (a *UnpackedBackup) FaultlessTotals() *backup.Totals {
+	if a.Report.Faults > 0 {
+		return nil
+	}
+	return &backup.Totals{Lists: a.Report.Lists, Edges: a.Report.Edges, Counters: a.Report.Counters}
 }
 
 // Verify sets a.Report, and returns an error if the backup cannot be restored.

@@ -48,11 +48,11 @@ func TestRunningServiceHealsS3(t *testing.T) {
 	s := w.newService()
 	s.surveyInterval = 300 * time.Millisecond
 	s.cfg.ArchiveInterval = 100 * time.Millisecond
-	s.cfg.Verify = func(context.Context, *backup.Repository, *backup.Manifest) error {
+	s.cfg.Verify = func(context.Context, *backup.Repository, *backup.Manifest) (*backup.Totals, error) {
 		if emptyDuringBackup.Swap(false) {
-			return remove("")
+			return nil, remove("")
 		}
-		return nil
+		return nil, nil
 	}
 	w.run(s)
 	defer w.stop()

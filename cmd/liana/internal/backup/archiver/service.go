@@ -61,8 +61,9 @@ type Config struct {
 	Lock func() (*backup.Repository, error)
 	// Copy stores the blocks of a new backup, but not its manifest. If full is set, it replaces corrupt blocks.
 	Copy func(ctx context.Context, repo *backup.Repository, full bool) (*backup.Manifest, error)
-	// Verify returns an error if a restore would refuse the backup.
-	Verify func(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error
+	// Verify returns an error if a restore would refuse the backup. Otherwise it returns the argument for
+	// Manifest.MarkVerified.
+	Verify func(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (*backup.Totals, error)
 }
 
 // A Service maintains the backups of a cluster in one location.

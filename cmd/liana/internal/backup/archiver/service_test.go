@@ -175,9 +175,9 @@ func (w *world) copy(ctx context.Context, repo *backup.Repository, full bool) (*
 	}, nil
 }
 
-func (w *world) verify(ctx context.Context, _ *backup.Repository, _ *backup.Manifest) (err error) {
+func (w *world) verify(ctx context.Context, _ *backup.Repository, _ *backup.Manifest) (_ *backup.Totals, err error) {
 	w.locked(func() { err = w.verifyErr })
-	return errors.Join(err, wait.Sleep(ctx, verifyDuration))
+	return nil, errors.Join(err, wait.Sleep(ctx, verifyDuration))
 }
 
 func (w *world) must(err error) {

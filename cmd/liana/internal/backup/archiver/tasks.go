@@ -185,13 +185,14 @@ func (c *Config) createBackup(ctx context.Context, repo *backup.Repository, full
 		return err
 	}
 
-	if err := c.Verify(ctx, repo, m); err != nil {
+	totals, err := c.Verify(ctx, repo, m)
+	if err != nil {
 		// The blocks of repeated attempts must not fill the location. If this fails, the next prune removes them.
 		_, _ = repo.PruneCluster(ctx, m.ClusterID, math.MaxInt)
 		return fmt.Errorf("verification (for faults in the data, run `liana check --repair`): %w", err)
 	}
 
-	m.Verified = true
+	m.MarkVerified(totals)
 	if err := repo.Commit(ctx, m); err != nil {
 		return err
 	}
@@ -207,7 +208,7 @@ func (c *Config) createBackup(ctx context.Context, repo *backup.Repository, full
 // reason is replaced.
 func (s *Service) verify(m *backup.Manifest) task {
 	return task{verifyTask, func(ctx context.Context, found *findings) error {
-		err := s.cfg.Verify(ctx, s.cfg.Repo, m)
+		_, err := s.cfg.Verify(ctx, s.cfg.Repo, m)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
