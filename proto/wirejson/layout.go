@@ -1,13 +1,11 @@
 package wirejson
 
 import (
-	"sync"
-
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// A layout has what the encoder needs to know about a type of message. It does not change once it is built.
+// A layout has what a translator needs to know about a type of message. It does not change once it is built.
 type layout struct {
 	descriptor protoreflect.MessageDescriptor
 	// isWellKnown is true for a type such as Any or Duration, whose JSON does not follow from its fields.
@@ -32,17 +30,6 @@ type field struct {
 
 	message *layout                            // of a message or an entry of a map
 	names   map[protoreflect.EnumNumber]string // of an enum's values, in quotes
-}
-
-// layouts maps the descriptor of a message to its *layout.
-var layouts sync.Map
-
-func layoutOf(d protoreflect.MessageDescriptor) *layout {
-	l, ok := layouts.Load(d)
-	if !ok {
-		l, _ = layouts.LoadOrStore(d, builder{}.layout(d))
-	}
-	return l.(*layout)
 }
 
 // A builder holds the layouts that it has begun, because a message may contain itself.
@@ -92,7 +79,7 @@ func (b builder) field(d protoreflect.FieldDescriptor) *field {
 	case d.HasPresence():
 		f.isNullable = d.ContainingOneof() == nil
 	default:
-		f.absent = f.key + string(new(encoder).appendValue(nil, f, new(value))) + ","
+		f.absent = f.key + string(new(translator).appendValue(nil, f, new(value))) + ","
 	}
 	return f
 }

@@ -19,28 +19,28 @@ type value struct {
 
 var errMalformed = errors.New("the unknown fields of a message are malformed")
 
-// parse pushes the values of an encoded message on e.values, and returns them in the order of l.fields.
-func (e *encoder) parse(l *layout, wire []byte) []value {
-	start := len(e.values)
+// parse pushes the values of an encoded message on t.values, and returns them in the order of l.fields.
+func (t *translator) parse(l *layout, wire []byte) []value {
+	start := len(t.values)
 	isSorted, previous := true, 0
 	for len(wire) > 0 {
 		tag, number, data, rest := onepass.Cut(wire)
 		f := l.find(tag)
 		if f == nil {
-			wire = e.skipField(wire)
+			wire = t.skipField(wire)
 			continue
 		}
 
 		if protowire.Type(tag&7) == f.wireType {
-			e.push(f, number, data)
+			t.push(f, number, data)
 		} else {
-			e.pushPacked(f, data)
+			t.pushPacked(f, data)
 		}
 		isSorted = isSorted && previous <= f.index
 		previous, wire = f.index, rest
 	}
 
-	values := e.values[start:]
+	values := t.values[start:]
 	if !isSorted {
 		slices.SortStableFunc(values, func(a, b value) int { return a.field - b.field })
 	}
@@ -54,39 +54,42 @@ func (l *layout) find(tag uint64) *field {
 	}
 
 	f, typ := l.byNumber[tag>>3], protowire.Type(tag&7)
-	if f != nil && (typ == f.wireType || f.isList && typ == protowire.BytesType) {
+	if f == nil || typ == f.wireType {
+		return f
+	}
+	if f.isList && typ == protowire.BytesType { // The list is packed.
 		return f
 	}
 	return nil
 }
 
 // skipField returns what follows the first field of wire.
-func (e *encoder) skipField(wire []byte) []byte {
+func (t *translator) skipField(wire []byte) []byte {
 	_, _, n := protowire.ConsumeField(wire)
 	if n < 0 {
-		e.err = errMalformed
+		t.err = errMalformed
 		return nil
 	}
 	return wire[n:]
 }
 
-func (e *encoder) push(f *field, number uint64, data []byte) {
+func (t *translator) push(f *field, number uint64, data []byte) {
 	// Setting the fields in place is faster than copying a composite literal.
-	e.values = append(e.values, value{})
-	v := &e.values[len(e.values)-1]
+	t.values = append(t.values, value{})
+	v := &t.values[len(t.values)-1]
 	v.field, v.number, v.data = f.index, number, data
 }
 
 // pushPacked pushes the elements of a packed list of numbers.
-func (e *encoder) pushPacked(f *field, data []byte) {
+func (t *translator) pushPacked(f *field, data []byte) {
 	for len(data) > 0 {
 		number, n := consumeNumber(f.wireType, data)
 		if n < 0 {
-			e.err = errMalformed
+			t.err = errMalformed
 			return
 		}
 
-		e.push(f, number, nil)
+		t.push(f, number, nil)
 		data = data[n:]
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lianadb/liana/proto/protocodec"
 )
@@ -30,25 +31,42 @@ type Options struct {
 // to memory.
 const maxPooledBytes = 4 << 20
 
-var encoders = sync.Pool{New: func() any { return new(encoder) }}
+// An Encoder keeps the tables of the types that it has seen, and its buffers. The zero value is ready to use. It is
+// safe for concurrent use, and must not be copied.
+type Encoder struct {
+	layouts     sync.Map  // from the descriptor of a message to its *layout
+	translators sync.Pool // of *translator
+}
 
 // Append appends the JSON of m to b, which grows at most once. It fails if a string is not valid UTF-8.
-func (o Options) Append(b []byte, m proto.Message) ([]byte, error) {
-	e := encoders.Get().(*encoder)
-	wire, err := protocodec.Append(e.wire[:0], m)
+func (e *Encoder) Append(b []byte, m proto.Message, o Options) ([]byte, error) {
+	t, ok := e.translators.Get().(*translator)
+	if !ok {
+		t = new(translator)
+	}
+
+	wire, err := protocodec.Append(t.wire[:0], m)
 	if err != nil {
 		return nil, err
 	}
 
-	e.Options, e.wire = o, wire
-	e.text = e.appendMessage(e.text[:0], layoutOf(m.ProtoReflect().Descriptor()), wire)
-	if e.err != nil {
-		return nil, e.err
+	t.Options, t.wire = o, wire
+	t.text = t.appendMessage(t.text[:0], e.layoutOf(m.ProtoReflect().Descriptor()), wire)
+	if t.err != nil {
+		return nil, t.err
 	}
 
-	b = append(b, e.text...)
-	if len(e.text) <= maxPooledBytes {
-		encoders.Put(e)
+	b = append(b, t.text...)
+	if len(t.text) <= maxPooledBytes {
+		e.translators.Put(t)
 	}
 	return b, nil
+}
+
+func (e *Encoder) layoutOf(d protoreflect.MessageDescriptor) *layout {
+	l, ok := e.layouts.Load(d)
+	if !ok {
+		l, _ = e.layouts.LoadOrStore(d, builder{}.layout(d))
+	}
+	return l.(*layout)
 }

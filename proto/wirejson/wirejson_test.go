@@ -30,7 +30,10 @@ import (
 	"github.com/lianadb/liana/proto/prototest"
 )
 
-// reference is the model of Options.Append.
+// shared serves all tests, so that they also cover the reuse of its tables and buffers.
+var shared Encoder
+
+// reference is the model of Encoder.Append.
 func reference(o Options, m proto.Message) ([]byte, error) {
 	text, err := protojson.MarshalOptions{
 		UseProtoNames: true, EmitDefaultValues: !o.Nulls, EmitUnpopulated: o.Nulls,
@@ -54,7 +57,7 @@ func wantJSONOf(t *testing.T, m, model proto.Message) {
 			t.Fatal(err)
 		}
 
-		got, err := o.Append([]byte(prefix), m)
+		got, err := shared.Append([]byte(prefix), m, o)
 		if err != nil || string(got) != prefix+string(want) {
 			t.Fatalf("%s with %+v (error: %v):\n got %s\nwant %s%s", proto.MessageName(m), o, err, got, prefix, want)
 		}
@@ -233,7 +236,7 @@ func TestInvalidMessagesAreErrors(t *testing.T) {
 		"unregistered type":  &status.Status{Details: []*anypb.Any{{TypeUrl: "type.googleapis.com/nothing"}}},
 		"malformed duration": withUnknown(new(errdetails.RetryInfo), appendBytes(nil, 1, []byte{0x80})),
 	} {
-		if got, err := (Options{}).Append(nil, m); err == nil {
+		if got, err := shared.Append(nil, m, Options{}); err == nil {
 			t.Errorf("%s: got %s, want an error", name, got)
 		}
 	}
@@ -256,7 +259,7 @@ func FuzzAppend(f *testing.F) {
 			wantJSONOf(t, m, m)
 		}
 
-		got, err := Options{}.Append(nil, withUnknown(typ.New().Interface(), wire))
+		got, err := shared.Append(nil, withUnknown(typ.New().Interface(), wire), Options{})
 		if err == nil && !json.Valid(got) {
 			t.Fatalf("unknown fields were written as %s", got)
 		}
@@ -280,7 +283,7 @@ func BenchmarkPageOf1000Edges(b *testing.B) {
 	page := pageOfEdges(1000)
 	var buf []byte
 	for name, encode := range map[string]func() ([]byte, error){
-		"wirejson":  func() ([]byte, error) { return Options{}.Append(buf[:0], page) },
+		"wirejson":  func() ([]byte, error) { return shared.Append(buf[:0], page, Options{}) },
 		"protojson": func() ([]byte, error) { return reference(Options{}, page) },
 	} {
 		b.Run(name, func(b *testing.B) {

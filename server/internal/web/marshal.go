@@ -19,11 +19,12 @@ const maxDepth = 32
 // marshaler implements proto3 JSON with the field names of the .proto files. Unlike the default
 // marshaler, it rejects trailing data and produces stable whitespace.
 type marshaler struct {
-	runtime.JSONPb
+	runtime.JSONPb // decodes requests
+	encoder        wirejson.Encoder
 }
 
 func newMarshaler() *marshaler {
-	return &marshaler{runtime.JSONPb{UnmarshalOptions: protojson.UnmarshalOptions{RecursionLimit: maxDepth}}}
+	return &marshaler{JSONPb: runtime.JSONPb{UnmarshalOptions: protojson.UnmarshalOptions{RecursionLimit: maxDepth}}}
 }
 
 // StreamContentType returns the content type of streaming responses.
@@ -31,23 +32,23 @@ func (*marshaler) StreamContentType(any) string { return "application/x-ndjson" 
 
 // Marshal encodes a unary response, which it ends with a newline, or a line of a stream. grpc-gateway passes the
 // latter as a map with one entry, and adds the newline.
-func (*marshaler) Marshal(v any) ([]byte, error) {
+func (m *marshaler) Marshal(v any) ([]byte, error) {
 	switch v := v.(type) {
 	case proto.Message:
-		return enclose("", v, '\n')
+		return m.enclose("", v, '\n')
 	case map[string]proto.Message:
-		return enclose(`{"error":`, v["error"], '}')
+		return m.enclose(`{"error":`, v["error"], '}')
 	case map[string]any:
 		if result, ok := v["result"].(proto.Message); ok {
-			return enclose(`{"result":`, result, '}')
+			return m.enclose(`{"result":`, result, '}')
 		}
 	}
 	return nil, fmt.Errorf("cannot encode %T: not a protocol buffer", v)
 }
 
-// enclose returns the JSON of m between a prefix and a suffix.
-func enclose(prefix string, m proto.Message, suffix byte) ([]byte, error) {
-	b, err := wirejson.Options{}.Append([]byte(prefix), m)
+// enclose returns the JSON of msg between a prefix and a suffix.
+func (m *marshaler) enclose(prefix string, msg proto.Message, suffix byte) ([]byte, error) {
+	b, err := m.encoder.Append([]byte(prefix), msg, wirejson.Options{})
 	if err != nil {
 		return nil, err
 	}

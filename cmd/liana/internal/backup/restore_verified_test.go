@@ -77,7 +77,7 @@ func TestRestoreChecksOnlyDataThatTheServiceHasNotChecked(t *testing.T) {
 	wantRestore(t, 3, true, manual)
 }
 
-// Each block is intact in itself, so only its digest shows that the service has verified other rows.
+// Each block is intact in itself, but one is not the block that the service has verified.
 func TestRestoreRefusesVerifiedBackupWithOtherBlocks(t *testing.T) {
 	t.Parallel()
 	_, location, name := startWithVerifiedBackup(t)

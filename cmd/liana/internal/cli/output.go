@@ -3,7 +3,6 @@ package cli
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -64,7 +63,12 @@ func (p Printer) Table(fill func(w io.Writer)) error {
 	buffered := bufio.NewWriterSize(p.W, tableBufferBytes) // A tabwriter writes each cell and each padding separately.
 	tw := tabwriter.NewWriter(buffered, 0, 4, 2, ' ', 0)
 	fill(tw)
-	if err := cmp.Or(tw.Flush(), buffered.Flush()); err != nil {
+
+	err := tw.Flush()
+	if err == nil {
+		err = buffered.Flush()
+	}
+	if err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}
 	return nil
@@ -72,8 +76,14 @@ func (p Printer) Table(fill func(w io.Writer)) error {
 
 // MarshalJSON encodes m as compact JSON with the field names of the .proto files, including empty fields. The
 // result has only printable characters.
-func MarshalJSON(m proto.Message) ([]byte, error) {
-	text, err := wirejson.Options{Nulls: true}.Append(nil, m)
+func MarshalJSON(m proto.Message) ([]byte, error) { return new(JSONEncoder).Marshal(m) }
+
+// A JSONEncoder is faster than MarshalJSON for a series of messages. The zero value is ready to use.
+type JSONEncoder struct{ encoder wirejson.Encoder }
+
+// Marshal is like MarshalJSON.
+func (e *JSONEncoder) Marshal(m proto.Message) ([]byte, error) {
+	text, err := e.encoder.Append(nil, m, wirejson.Options{Nulls: true})
 	if err != nil {
 		return nil, fmt.Errorf("writing JSON: %w", err)
 	}

@@ -217,10 +217,10 @@ func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.
 	}
 }
 
-// WriteJSONLine writes m as cli.MarshalJSON does, but omits the labels and expiry of an edge or a change if
+// WriteJSONLine writes m as the encoder does, but omits the labels and expiry of an edge or a change if
 // they are empty. Most edge types have neither.
-func WriteJSONLine(w io.Writer, m proto.Message) error {
-	line, err := cli.MarshalJSON(m)
+func WriteJSONLine(w io.Writer, encoder *cli.JSONEncoder, m proto.Message) error {
+	line, err := encoder.Marshal(m)
 	if err != nil {
 		return err
 	}
@@ -255,7 +255,9 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 
 	if format == "jsonl" {
 		buffered := bufio.NewWriterSize(w, 1<<16)
-		return Writer[Row]{Flush: buffered.Flush, Write: func(r Row) error { return WriteJSONLine(buffered, r) }}
+		encoder := new(cli.JSONEncoder)
+		write := func(r Row) error { return WriteJSONLine(buffered, encoder, r) }
+		return Writer[Row]{Flush: buffered.Flush, Write: write}
 	}
 	return newCSVWriter(w, l.header, l.record)
 }

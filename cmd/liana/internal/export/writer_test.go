@@ -11,6 +11,7 @@ import (
 	"github.com/parquet-go/parquet-go"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/fieldtest"
 )
@@ -46,7 +47,7 @@ func TestJSONLineOmitsEmptyAttributes(t *testing.T) {
 		`"a":"]","expire_at":"0"}}`: {Properties: map[string]string{"a": "]", "expire_at": "0"}},
 	} {
 		var out strings.Builder
-		if err := WriteJSONLine(&out, e); err != nil || out.String() != start+rest+"\n" {
+		if err := WriteJSONLine(&out, new(cli.JSONEncoder), e); err != nil || out.String() != start+rest+"\n" {
 			t.Errorf("got %s, %v; want %s", &out, err, start+rest)
 		}
 	}

@@ -179,6 +179,7 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 // a single table or, in JSON mode, a single ListEdgesResponse.
 type edgePagePrinter struct {
 	cli.Printer
+	encoder         cli.JSONEncoder
 	table           edgeTable
 	printed         int
 	viaLimitReached bool // on any page
@@ -199,7 +200,7 @@ func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
 		} else {
 			text.WriteString(",\n")
 		}
-		edge, err := cli.MarshalJSON(e)
+		edge, err := p.encoder.Marshal(e)
 		if err != nil {
 			return err
 		}

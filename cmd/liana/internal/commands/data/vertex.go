@@ -183,13 +183,14 @@ The command needs the admin role if the cluster has API keys.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := bufio.NewWriter(env.Stdout)
+			var encoder cli.JSONEncoder
 			return cli.Receive(cmd.Context(), cmp.Or(env.StallTimeout, time.Minute),
 				env.Admin().ListHiddenVertices, new(lianav1.ListHiddenVerticesRequest),
 				func(resp *lianav1.ListHiddenVerticesResponse) (err error) {
 					for _, hidden := range resp.GetVertices() {
 						line := []byte(cmdutil.FormatVertexLine(hidden.GetVertex()))
 						if env.Out.JSON {
-							if line, err = cli.MarshalJSON(hidden); err != nil {
+							if line, err = encoder.Marshal(hidden); err != nil {
 								return err
 							}
 						}

@@ -67,7 +67,7 @@ sees the effects of all printed changes.`,
 			}
 
 			w := &watcher{watchFlags: flags, env: env, out: cli.NewLineBuffer(env.Stdout)}
-			err = cmp.Or(w.run(cmd.Context(), request), w.out.Flush())
+			err = w.run(cmd.Context(), request)
 			if cmd.Context().Err() != nil {
 				return nil // An interrupt is the normal way to end a watch.
 			}
@@ -155,12 +155,16 @@ const snapshotPending = "snapshot"
 // A watcher runs one watch.
 type watcher struct {
 	*watchFlags
-	env *cli.Env
-	out cli.LineBuffer // flushed before each wait for changes
+	env     *cli.Env
+	out     cli.LineBuffer // flushed before each wait for changes
+	encoder cli.JSONEncoder
 }
 
-// run prints changes until the watch ends. The caller must flush w.out, even after an error.
+// run prints changes until the watch ends.
 func (w *watcher) run(ctx context.Context, request *lianav1.WatchRequest) error {
+	// Only a failure leaves lines behind, and its error matters more than that of writing them.
+	defer w.out.Flush()
+
 	if err := cli.CheckUTF8(request); err != nil {
 		return err
 	}
@@ -293,7 +297,10 @@ func (w *watcher) printSnapshot(ctx context.Context, request *lianav1.WatchReque
 			change := &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e, Cause: lianav1.Cause_SNAPSHOT}
 			return w.printChange(change)
 		})
-		if err := cmp.Or(err, w.out.Flush()); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := w.out.Flush(); err != nil {
 			return err
 		}
 	}
@@ -302,7 +309,7 @@ func (w *watcher) printSnapshot(ctx context.Context, request *lianav1.WatchReque
 
 func (w *watcher) printChange(change *lianav1.Change) error {
 	if w.env.Out.JSON {
-		return export.WriteJSONLine(w.out, change)
+		return export.WriteJSONLine(w.out, &w.encoder, change)
 	}
 	var item, value string
 	if e := change.GetEdge(); e != nil {

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// An encoder translates one message. It writes a comma after each element, and takes back the last one when it closes
+// A translator writes one message. It writes a comma after each element, and takes back the last one when it closes
 // a list or an object.
-type encoder struct {
+type translator struct {
 	Options
 	wire   []byte  // the encoded message
 	text   []byte  // the output
@@ -25,13 +25,13 @@ type encoder struct {
 	err    error   // if it is set, the output is useless
 }
 
-func (e *encoder) appendMessage(b []byte, l *layout, wire []byte) []byte {
+func (t *translator) appendMessage(b []byte, l *layout, wire []byte) []byte {
 	if l.isWellKnown {
-		return e.appendWellKnown(b, l.descriptor, wire)
+		return t.appendWellKnown(b, l.descriptor, wire)
 	}
 
-	depth := len(e.values)
-	values := e.parse(l, wire)
+	depth := len(t.values)
+	values := t.parse(l, wire)
 
 	b = append(b, '{')
 	for i, f := range l.fields {
@@ -42,16 +42,16 @@ func (e *encoder) appendMessage(b []byte, l *layout, wire []byte) []byte {
 
 		switch {
 		case n > 0:
-			b = append(e.appendField(b, f, values[:n]), ',')
+			b = append(t.appendField(b, f, values[:n]), ',')
 			values = values[n:]
-		case f.isNullable && e.Nulls:
+		case f.isNullable && t.Nulls:
 			b = append(append(b, f.key...), "null,"...)
 		default:
 			b = append(b, f.absent...)
 		}
 	}
 
-	e.values = e.values[:depth]
+	t.values = t.values[:depth]
 	return closeWith(b, '}')
 }
 
@@ -64,30 +64,30 @@ func closeWith(b []byte, bracket byte) []byte {
 }
 
 // appendField writes a field that has at least one value.
-func (e *encoder) appendField(b []byte, f *field, values []value) []byte {
+func (t *translator) appendField(b []byte, f *field, values []value) []byte {
 	b = append(b, f.key...)
 	switch {
 	case f.isMap:
-		return e.appendMap(b, f.message, values)
+		return t.appendMap(b, f.message, values)
 	case f.isList:
 		b = append(b, '[')
 		for i := range values {
-			b = append(e.appendValue(b, f, &values[i]), ',')
+			b = append(t.appendValue(b, f, &values[i]), ',')
 		}
 		return closeWith(b, ']')
 	}
-	return e.appendValue(b, f, &values[len(values)-1])
+	return t.appendValue(b, f, &values[len(values)-1])
 }
 
 // appendMap writes the entries of a map in the order of their keys. l is the layout of an entry.
-func (e *encoder) appendMap(b []byte, l *layout, encoded []value) []byte {
+func (t *translator) appendMap(b []byte, l *layout, encoded []value) []byte {
 	type entry [2]value // the key and the value
 	keyField, valueField := l.fields[0], l.fields[1]
 
 	entries := make([]entry, 0, 8) // A small map needs no allocation.
 	for _, v := range encoded {
 		var parsed entry
-		for _, part := range e.parse(l, v.data) {
+		for _, part := range t.parse(l, v.data) {
 			parsed[part.field] = part
 		}
 		entries = append(entries, parsed)
@@ -97,10 +97,10 @@ func (e *encoder) appendMap(b []byte, l *layout, encoded []value) []byte {
 	b = append(b, '{')
 	for _, entry := range entries {
 		start := len(b)
-		if b = e.appendValue(b, keyField, &entry[0]); b[start] != '"' { // JSON has only strings as keys.
+		if b = t.appendValue(b, keyField, &entry[0]); b[start] != '"' { // JSON has only strings as keys.
 			b = append(slices.Insert(b, start, '"'), '"')
 		}
-		b = append(e.appendValue(append(b, ':'), valueField, &entry[1]), ',')
+		b = append(t.appendValue(append(b, ':'), valueField, &entry[1]), ',')
 	}
 	return closeWith(b, '}')
 }
@@ -115,12 +115,12 @@ func compareKeys(kind protoreflect.Kind, a, b value) int {
 	return cmp.Compare(a.signed(kind), b.signed(kind))
 }
 
-func (e *encoder) appendValue(b []byte, f *field, v *value) []byte {
+func (t *translator) appendValue(b []byte, f *field, v *value) []byte {
 	switch f.kind {
 	case protoreflect.MessageKind:
-		return e.appendMessage(b, f.message, v.data)
+		return t.appendMessage(b, f.message, v.data)
 	case protoreflect.StringKind:
-		return e.appendString(b, v.data)
+		return t.appendString(b, v.data)
 	case protoreflect.BytesKind:
 		return append(base64.StdEncoding.AppendEncode(append(b, '"'), v.data), '"')
 	case protoreflect.BoolKind:
@@ -153,30 +153,30 @@ func appendFloat(b []byte, x float64, bits int) []byte {
 	return jsontext.AppendFloat(b, x, bits)
 }
 
-func (e *encoder) appendString(b, text []byte) []byte {
+func (t *translator) appendString(b, text []byte) []byte {
 	b, err := jsontext.AppendQuote(b, text)
 	if err != nil {
-		e.err = err
+		t.err = err
 	}
 	return b
 }
 
 // appendWellKnown leaves a message with a JSON form of its own to package protojson. Only the details of an error
 // have such messages.
-func (e *encoder) appendWellKnown(b []byte, d protoreflect.MessageDescriptor, wire []byte) []byte {
+func (t *translator) appendWellKnown(b []byte, d protoreflect.MessageDescriptor, wire []byte) []byte {
 	m := dynamicpb.NewMessage(d)
 	if err := proto.Unmarshal(wire, m); err != nil {
-		e.err = err
+		t.err = err
 		return b
 	}
 
-	options := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, EmitUnpopulated: e.Nulls}
+	options := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, EmitUnpopulated: t.Nulls}
 	text, err := options.Marshal(m)
 	if err == nil {
 		b, err = jsontext.AppendFormat(b, text) // This removes the spaces.
 	}
 	if err != nil {
-		e.err = err
+		t.err = err
 	}
 	return b
 }
