@@ -148,6 +148,9 @@ func (c *Config) NewTimelines(shape workload.TimelineShape) *workload.Timelines 
 	return workload.NewTimelines(shape, c.Seed, c.ids)
 }
 
+// VertexIDs returns the parsed form of IDs. Validate must have succeeded.
+func (c *Config) VertexIDs() workload.IDs { return c.ids }
+
 func (c *Config) checkTarget(name string) error {
 	parts := strings.Split(name, "+")
 	if !slices.Contains(target.Names(), parts[0]) {

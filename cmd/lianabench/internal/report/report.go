@@ -19,6 +19,7 @@ type Report struct {
 	Machine  measure.Machine `json:"machine"`
 	Metrics  []Metric        `json:"metrics,omitempty"`
 	Loads    []Comparison    `json:"loads,omitempty"`
+	Matrix   []MatrixRow     `json:"matrix,omitempty"`
 	ScaleOut []ScaleOutRow   `json:"scale_out,omitempty"`
 	Soak     *Soak           `json:"soak,omitempty"`
 	Systems  []System        `json:"systems,omitempty"`

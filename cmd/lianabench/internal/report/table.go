@@ -17,6 +17,7 @@ func (r *Report) WriteTable(w io.Writer) error {
 	for i := range r.Loads {
 		t.writeComparison(&r.Loads[i])
 	}
+	t.writeMatrix(r.Matrix)
 	t.writeScaleOut(r.ScaleOut)
 	t.writeSoak(r.Soak)
 	t.writeMetrics(r.Metrics)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -18,11 +16,7 @@ import (
 
 // A JavaDriver is a JVM that makes the calls of the "example" workload with Liana's Java client. The class
 // ExampleDriver in clients/java/liana-conformance describes its input and output.
-type JavaDriver struct {
-	proc *process
-	in   io.WriteCloser
-	out  *os.File
-}
+type JavaDriver struct{ *pipedProcess }
 
 // A JavaResult describes one operation of a JavaDriver.
 type JavaResult struct {
@@ -68,39 +62,29 @@ func StartJava(ctx context.Context, s Server, callers int) (*JavaDriver, error) 
 		server = s.(*Cluster).lianaServer
 	}
 
-	dir := filepath.Join(filepath.Dir(server.opts.Binary), "java")
-	jar, err := filepath.EvalSymlinks(filepath.Join(dir, "client.jar"))
+	classPath, err := javaClassPath(filepath.Join(filepath.Dir(server.opts.Binary), "java"))
 	if err != nil {
 		return nil, fmt.Errorf("the Java driver is missing (run make -C cmd/lianabench build-java): %w", err)
 	}
-	cmd := exec.CommandContext(ctx, "java", "-cp", dir+string(filepath.ListSeparator)+jar,
+	cmd := exec.CommandContext(ctx, "java", "-cp", classPath,
 		"io.github.lianadb.conformance.ExampleDriver", server.addr, strconv.Itoa(callers))
 	return startJavaDriver(cmd)
 }
 
-func startJavaDriver(cmd *exec.Cmd) (*JavaDriver, error) {
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
-	out, driverOut, err := os.Pipe()
-	if err != nil {
-		return nil, err
-	}
-
-	// The JVM writes to the pipe directly, so that its results stay out of error messages.
-	defer func() { _ = driverOut.Close() }()
-	cmd.Stdout = driverOut
-	proc, err := startCommand(cmd, nil)
-	if err != nil {
-		_ = out.Close()
-		return nil, err
-	}
-	return &JavaDriver{proc: proc, in: in, out: out}, nil
+// javaClassPath returns the classes in dir, followed by the jar to which its link client.jar points. That jar names
+// its dependencies by relative paths.
+func javaClassPath(dir string) (string, error) {
+	jar, err := filepath.EvalSymlinks(filepath.Join(dir, "client.jar"))
+	return dir + string(filepath.ListSeparator) + jar, err
 }
 
-// PID returns the ID of the JVM's process.
-func (d *JavaDriver) PID() int { return d.proc.pid() }
+func startJavaDriver(cmd *exec.Cmd) (*JavaDriver, error) {
+	p, err := startPiped(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return &JavaDriver{p}, nil
+}
 
 // Run lets the driver's callers execute the operations, and returns a result for each.
 func (d *JavaDriver) Run(ops []workload.Op) ([]JavaResult, error) {
@@ -119,14 +103,7 @@ func (d *JavaDriver) Run(ops []workload.Op) ([]JavaResult, error) {
 	}
 
 	if err != nil {
-		d.proc.kill() // This also waits for the rest of its output.
-		return nil, fmt.Errorf("the Java driver has failed: %w: %s", err, d.proc.out)
+		return nil, d.fail("the Java driver", err)
 	}
 	return results, nil
-}
-
-// Close ends the JVM.
-func (d *JavaDriver) Close() {
-	d.proc.kill()
-	_ = d.out.Close()
 }

@@ -26,6 +26,9 @@ edges:
 
 // schema returns the schema that the options need, or "" for the default schema.
 func (o *LianaOptions) schema() string {
+	if o.Schema != "" {
+		return o.Schema
+	}
 	if o.Mix != "example" {
 		if o.UUIDs {
 			return uuidSchema
@@ -47,6 +50,9 @@ func (o *LianaOptions) schema() string {
 // idFormat converts between the integer IDs of a workload and those of the API. The zero value
 // keeps them as integers.
 type idFormat struct{ uuids bool }
+
+// UUID returns the UUID that stands for id where vertex IDs are strings.
+func UUID(id uint64) string { return idFormat{uuids: true}.format(id) }
 
 // format converts id to the string that the API expects.
 func (f idFormat) format(id uint64) string { return string(f.append(make([]byte, 0, 36), id)) }

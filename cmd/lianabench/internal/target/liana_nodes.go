@@ -80,26 +80,37 @@ func (m Metrics) Sums(prefixes []string) ([]float64, error) {
 }
 
 func (s *lianaServer) get(ctx context.Context, path string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.http+path, nil)
+	return s.request(ctx, &http.Transport{TLSClientConfig: s.opts.tls, DisableKeepAlives: true}, path, "")
+}
+
+// request returns the body of the response to a GET request, or to a POST request if body is not empty.
+func (s *lianaServer) request(ctx context.Context, transport *http.Transport, path, body string) ([]byte, error) {
+	method := http.MethodGet
+	if body != "" {
+		method = http.MethodPost
+	}
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+s.http+path, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	req.Close = true
 
-	client := http.DefaultClient
+	if body != "" {
+		req.Header.Set("Content-Type", "application/json")
+	}
 	if s.opts.tls != nil {
-		client = &http.Client{Transport: &http.Transport{TLSClientConfig: s.opts.tls}}
 		req.URL.Scheme = "https"
 		req.Header.Set("Authorization", "Bearer "+s.opts.apiKey)
 	}
 
-	resp, err := client.Do(req)
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
+	text, err := io.ReadAll(resp.Body)
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("get %s: %s", path, resp.Status)
+		return nil, fmt.Errorf("%s %s: %s: %.200s", method, path, resp.Status, text)
 	}
-	return io.ReadAll(resp.Body)
+	return text, err
 }

@@ -123,16 +123,22 @@ func postgresBin() (string, error) {
 
 func (p *postgresServer) dataDir() string { return filepath.Join(p.dir, "data") }
 
-// initDataDir creates a data directory, and fills it by running initdb or pg_basebackup as the OS
-// user that runs the server.
-func (p *postgresServer) initDataDir(ctx context.Context, dir, program string, args ...string) error {
+// makeDataDir creates an empty directory for the OS user that runs the server.
+func (p *postgresServer) makeDataDir(dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	if p.account != nil {
-		if err := os.Chown(dir, int(p.account.Uid), int(p.account.Gid)); err != nil {
-			return err
-		}
+	if p.account == nil {
+		return nil
+	}
+	return os.Chown(dir, int(p.account.Uid), int(p.account.Gid))
+}
+
+// initDataDir creates a data directory, and fills it by running initdb or pg_basebackup as the OS
+// user that runs the server.
+func (p *postgresServer) initDataDir(ctx context.Context, dir, program string, args ...string) error {
+	if err := p.makeDataDir(dir); err != nil {
+		return err
 	}
 
 	proc, err := startProcess(filepath.Join(p.bin, program), append(args, "-D", dir, "-U", "bench"), p.account)

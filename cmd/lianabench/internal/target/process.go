@@ -98,6 +98,49 @@ func (p *process) checkRunning(name string) error {
 	return nil
 }
 
+// A pipedProcess answers requests on its standard input and output.
+type pipedProcess struct {
+	proc *process
+	in   io.WriteCloser
+	out  *os.File
+}
+
+func startPiped(cmd *exec.Cmd) (*pipedProcess, error) {
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return nil, err
+	}
+	out, childOut, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+
+	// The process writes to the pipe directly, so that its results stay out of error messages.
+	defer func() { _ = childOut.Close() }()
+	cmd.Stdout = childOut
+	proc, err := startCommand(cmd, nil)
+	if err != nil {
+		_ = out.Close()
+		return nil, err
+	}
+	return &pipedProcess{proc: proc, in: in, out: out}, nil
+}
+
+// PID returns the ID of the process.
+func (p *pipedProcess) PID() int { return p.proc.pid() }
+
+// fail ends the process after a broken exchange, and adds the end of its standard error to err.
+func (p *pipedProcess) fail(name string, err error) error {
+	p.proc.kill() // This also waits for the rest of its output.
+	return fmt.Errorf("%s has failed: %w: %s", name, err, p.proc.out)
+}
+
+// Close ends the process.
+func (p *pipedProcess) Close() {
+	p.proc.kill()
+	_ = p.out.Close()
+}
+
 // logFile is an io.Writer that appends to the file with this path. It opens the file for each write, so
 // it needs no closing and can span the restarts of a process.
 type logFile string

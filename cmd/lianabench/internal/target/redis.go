@@ -144,7 +144,7 @@ func (r *redisServer) Settings() []string {
 	if r.mode.fsync {
 		durability = "appendonly yes, appendfsync always"
 	}
-	if r.mode.mix == "counters" {
+	if r.mode.mix == "counters" || r.mode.mix == "matrix" {
 		return []string{r.version, durability}
 	}
 
