@@ -226,7 +226,7 @@ func (g generator) addLikes(active []int64) {
 
 	g.huge = g.link(&g.likes, take(1), g.users.ids, len(g.users.ids)*4/5)
 	g.popular = g.link(&g.likes, take(smallPage), active, len(active)/3)
-	g.medium = g.link(&g.likes, take(20), g.users.ids, largePage*3/2)
+	g.medium = g.link(&g.likes, take(g.size(20, 2)), g.users.ids, largePage*3/2)
 	g.ordinary = g.link(&g.likes, take(g.size(12_000, largePage)), active, 25)
 	g.viewed = g.ordinary.slice(0, g.size(2000, 100))
 }
