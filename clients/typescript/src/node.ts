@@ -16,7 +16,8 @@ import { Witness } from "./witness";
 
 /** What all nodes of a client share. */
 export interface NodeOptions {
-  readonly credentials: ChannelCredentials;
+  /** Returns credentials that accept only a certificate for the given DNS name or IP address. */
+  readonly credentialsFor: (host: string) => ChannelCredentials;
   readonly metadata: Metadata;
   readonly multiplexing: boolean;
 }
@@ -36,6 +37,8 @@ const burstTicks = 8;
 const reopenMs = 250;
 /** With this many streams, one client can fill half of the multiplexed calls that a server allows. */
 const maxStreams = 4;
+/** gRPC always sends a server name in the TLS handshake, but Node.js refuses an IP address as that name. */
+const unnamedServer = "unnamed.invalid";
 
 const serialize = (bytes: Uint8Array) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 const deserialize = (bytes: Buffer): Uint8Array => bytes;
@@ -79,8 +82,8 @@ export class Node implements Member {
   #dial(): Client {
     const { host, ip, port } = this;
     const withPort = (name: string) => (isIP(name) === 6 ? `[${name}]:${port}` : `${name}:${port}`);
-    return new Client(`ipv${isIP(ip)}:${withPort(ip)}`, this.#options.credentials, {
-      ...(host === ip ? {} : { "grpc.ssl_target_name_override": host }),
+    return new Client(`ipv${isIP(ip)}:${withPort(ip)}`, this.#options.credentialsFor(host), {
+      "grpc.ssl_target_name_override": isIP(host) ? unnamedServer : host,
       "grpc.default_authority": withPort(host),
       "grpc.use_local_subchannel_pool": 1,
       "grpc.enable_channelz": 0,

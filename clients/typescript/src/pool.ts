@@ -1,5 +1,6 @@
 import dns from "node:dns";
 import { isIP } from "node:net";
+import { checkServerIdentity } from "node:tls";
 import { credentials, Metadata, status } from "@grpc/grpc-js";
 import { Balancer } from "./balancer";
 import { Call, type CallKind, type CallOptions, checkMaxStaleness, checkTimeout, suggestedDelayMs } from "./call";
@@ -142,8 +143,16 @@ export class Pool {
     if (apiKey) metadata.set("authorization", `Bearer ${apiKey}`);
     const { ca, key, cert }: TlsOptions = typeof tls === "object" ? tls : {};
     const pem = (contents?: string | Uint8Array) => (contents === undefined ? null : Buffer.from(contents));
+    const credentialsFor = (host: string) => {
+      if (!tls) return credentials.createInsecure();
+      return credentials.createSsl(pem(ca), pem(key), pem(cert), {
+        checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate),
+      });
+    };
+    credentialsFor("localhost"); // Bad TLS options must fail in the constructor, and not on a later connection.
+
     this.#nodeOptions = {
-      credentials: tls ? credentials.createSsl(pem(ca), pem(key), pem(cert)) : credentials.createInsecure(),
+      credentialsFor,
       metadata,
       multiplexing: multiplexing ?? true,
     };
