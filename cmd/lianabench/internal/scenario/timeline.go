@@ -208,7 +208,12 @@ func loadTimelines(ctx context.Context, h *harness.Harness, systems []*timelineS
 	group, ctx := errgroup.WithContext(ctx)
 	for _, s := range systems {
 		group.Go(func() (err error) {
-			if s.queries, err = s.Server.(target.TimelineLoader).LoadTimelines(ctx, data); err != nil {
+			loader, ok := s.Server.(target.TimelineLoader)
+			if !ok {
+				return fmt.Errorf("this build cannot read a timeline from %s; use bin/lianabench", s.Name())
+			}
+
+			if s.queries, err = loader.LoadTimelines(ctx, data); err != nil {
 				return fmt.Errorf("load %s: %w", s.Name(), err)
 			}
 			if err := h.HideUsers(ctx, s.Server); err != nil {

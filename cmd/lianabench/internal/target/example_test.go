@@ -13,7 +13,12 @@ import (
 
 func TestExampleSchemaMatchesTheExample(t *testing.T) {
 	want, err := os.ReadFile("../../../../examples/spring/liana-schema.yaml")
-	if err != nil || string(want) != periodsSchema {
+	addOmitted := strings.NewReplacer(
+		"keep: 90d}", "keep: 90d, time_zone: Europe/Berlin}",
+		"window: 7d}", "window: this_week}",
+		"  - {name: like,", "  - {name: follow, from: user, to: user}\n  - {name: like,",
+	)
+	if err != nil || string(want) != addOmitted.Replace(periodsSchema) {
 		t.Errorf("periodsSchema differs from the example's schema (error %v):\n%s", err, want)
 	}
 

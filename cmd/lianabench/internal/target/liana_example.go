@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// periodsSchema is a copy of examples/spring/liana-schema.yaml.
+// periodsSchema is examples/spring/liana-schema.yaml without the follows, which the workload does not use, and without
+// the calendar, which a baseline at feature level 1 would refuse.
 const periodsSchema = `vertices:
   - name: user
     metrics:
