@@ -200,7 +200,9 @@ func TestReadsFollowThePeriodsThatExist(t *testing.T) {
 				return store.reads
 			}
 
-			if few, many := countReads(sevenPeriods), countReads(mostPeriods); many > 2*few || few == 0 {
+			needsNoRead := op.name == "window" && note == unviewed
+			few, many := countReads(sevenPeriods), countReads(mostPeriods)
+			if many > 2*few || (few == 0) != needsNoRead {
 				t.Errorf("%s of note %d: %d reads with 2,400 periods, and %d with 7", op.name, note, many, few)
 			}
 		}

@@ -35,6 +35,12 @@ func (v *View) findPeriods(
 		return append(x, r), nil
 	}
 
+	// The packed counts usually know that a new vertex has no total, whereas its index would need a read.
+	total, err := v.Counter(&c)
+	if err != nil || !total.Exists {
+		return nil, err
+	}
+
 	if v.FeatureLevel >= codec.PeriodIndexLevel {
 		var keyBuf, rowBuf [96]byte
 		index, err := v.counterRow(rowBuf[:0], &c, codec.AppendPeriodIndexRef(&c, calendar, keyBuf[:0]).Row)
@@ -50,10 +56,6 @@ func (v *View) findPeriods(
 		}
 	}
 
-	total, err := v.Counter(&c)
-	if err != nil || !total.Exists {
-		return nil, err
-	}
 	return append(x, r), nil
 }
 
