@@ -14,6 +14,7 @@ import (
 	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/hashicorp/raft"
 
+	"github.com/lianadb/liana/kv/background"
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
@@ -317,7 +318,7 @@ func TestSlowSnapshot(t *testing.T) {
 			conn, err := f.b.conns.Dial(f.t.Context(), idA, transport.ForSnapshot)
 			f.must(err)
 			// The throttle delays each of the two blocks by 2 s.
-			send = func() { _, _ = out.Send(conn, 2, snapshot.NewThrottle(1)) }
+			send = func() { _, _ = out.Send(conn, 2, snapshot.NewThrottle(background.Policy{Limit: 1})) }
 		}
 		if returnsWithin(3*time.Second, send) {
 			f.t.Fatal("the transfer ended early")
