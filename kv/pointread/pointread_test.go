@@ -75,8 +75,13 @@ func TestReaderMatchesModel(t *testing.T) {
 			for _, k := range wanted {
 				reader.Use(snapshot)
 				got, err := reader.Get([]byte("dst"), []byte(k))
+
 				want, exists := model[k]
-				if string(got) != "dst"+want || exists != (err == nil) || !exists && !errors.Is(err, kv.ErrNotFound) {
+				var wantErr error
+				if !exists {
+					wantErr = kv.ErrNotFound
+				}
+				if string(got) != "dst"+want || !errors.Is(err, wantErr) {
 					t.Fatalf("%s, round %d: Get(%s) = %q, %v; want %q", name, round, k, got, err, want)
 				}
 			}

@@ -14,8 +14,8 @@ import { startServer } from "../src/testing";
 /** Returns a self-signed certificate for one name, such as "IP:127.0.0.1", and its key. */
 function certificateFor(name: string) {
   using dir = mkdtempDisposableSync(join(tmpdir(), "liana-tls-"));
-  const command = `req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=${name} -keyout key -out cert`;
-  execFileSync("openssl", command.split(" "), { cwd: dir.path, stdio: "pipe" });
+  const request = "req -x509 -newkey ed25519 -nodes -subj /CN=test -keyout key -out cert".split(" ");
+  execFileSync("openssl", [...request, "-addext", `subjectAltName=${name}`], { cwd: dir.path, stdio: "pipe" });
   return { cert: readFileSync(join(dir.path, "cert")), key: readFileSync(join(dir.path, "key")) };
 }
 
