@@ -44,7 +44,7 @@ final class ListDriver {
         // The page is a stream, so that only a check pays for its conversion.
         Stream<Liker> page = Stream.empty();
         for (String line = IO.readln(); line != null; line = IO.readln()) {
-            String[] fields = line.split("\t");
+            String[] fields = line.split("\t", -1);
             String answer = "";
             switch (fields[0]) {
                 case "liana" -> page = readLiana(liana, fields[1], fields[2], fields[3], Integer.parseInt(fields[4]));
@@ -58,7 +58,7 @@ final class ListDriver {
     private static Stream<Liker> readLiana(
             LianaClient liana, String ids, String vertexType, String edgeType, int size) {
         List<Edge> edges = List.of();
-        for (String id : ids.split(",")) {
+        for (String id : ids.split(",", -1)) {
             // The copy makes sure that every edge is decoded, as every row of JDBC is.
             edges = new ArrayList<>(liana.listEdges(Vertex.of(vertexType, id).in(edgeType), size, "").items());
         }
@@ -68,7 +68,7 @@ final class ListDriver {
     private static Stream<Liker> readPostgres(Connection postgres, String ids, String sql) throws SQLException {
         List<Liker> likers = List.of();
         try (var statement = postgres.prepareStatement(sql.replace("$1", "?"))) {
-            for (String id : ids.split(",")) {
+            for (String id : ids.split(",", -1)) {
                 statement.setString(1, id);
                 likers = new ArrayList<>();
                 try (var rows = statement.executeQuery()) {

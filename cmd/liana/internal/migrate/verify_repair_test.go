@@ -232,7 +232,7 @@ type hookedExport struct {
 
 func (h hookedExport) Recv() (*lianav1.ExportEdgesResponse, error) {
 	resp, err := h.Admin_ExportEdgesClient.Recv()
-	if len(resp.GetEdges()) > 0 {
+	if resp.GetPacked() != nil {
 		h.after()
 	}
 	return resp, err
