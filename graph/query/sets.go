@@ -216,8 +216,8 @@ func (p *pageBuilder) intersect(ctx context.Context) (more bool, err error) {
 const (
 	probeEdgesPerMember = 4
 	probeGrowth         = 8
-	firstProbeEdges     = 1000 // the most edges in the first request
-	laterProbeEdges     = 8000 // the most edges in any other
+	firstProbeEdges     = 1000 // the most edges in the first request, unless the scan counts
+	laterProbeEdges     = 8000 // the most edges in any request
 )
 
 // firstProbe returns the number of edges in the first request of a scan that looks for the given number of members.

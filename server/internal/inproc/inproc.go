@@ -98,7 +98,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 
 // shallowCopy copies the top-level fields of a message. Nested values are shared, so a sender must not
 // modify a message after sending it. Watch sends already encoded changes as protobuf unknown fields.
-// They stay encoded, because package wirejson writes them as they are.
+// shallowCopy does not decode them, because package wirejson converts the wire format directly to JSON.
 func shallowCopy(to, from any) {
 	dst := to.(proto.Message).ProtoReflect()
 	src := from.(proto.Message).ProtoReflect()

@@ -37,7 +37,7 @@ func (b *Bench) sql(statement string, args func(input int) []any) call {
 	}
 }
 
-// A value is a column of a row, as a program would keep it. The type of the column selects the field.
+// A value holds one column of a row in a query's result. Only the field for the column's type is set.
 type value struct {
 	number int64
 	text   string

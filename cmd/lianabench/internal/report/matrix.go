@@ -65,7 +65,7 @@ func (t *tableWriter) writeMatrix(rows []MatrixRow) {
 	}
 }
 
-// formatCost formats the median of times in microseconds. It keeps the decimals of a short one.
+// formatCost formats the median of durations that are given in microseconds. Below 10 µs, it keeps the decimals.
 func formatCost(perRound []float64) string {
 	median := measure.SpreadOf(perRound).Median
 	if median > 0 && median < 10 {
