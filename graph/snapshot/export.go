@@ -23,6 +23,8 @@ type ExportQuery struct {
 	Counters bool
 	Edges    graph.EdgeType // selects all variants of the type; 0 selects all edge types
 	Hidden   bool
+	// WithHiddenEdges adds the hidden edges to an export of edges, and keeps them apart from the visible ones.
+	WithHiddenEdges bool
 	// Owner, if its type is not 0, selects the outgoing and incoming edges of one vertex, including hidden ones.
 	Owner graph.Vertex
 	// Stubs selects the edges of Owner that an earlier page has named. The result is a single page.
@@ -67,6 +69,9 @@ type ExportPage struct {
 	Stubs    []Stub // edges that the caller must read with another query
 	Next     ExportCursor
 	Done     bool // this is the last page
+
+	// HiddenEdges is empty unless the query has WithHiddenEdges.
+	HiddenEdges []ExportedEdge
 }
 
 const (
@@ -132,6 +137,11 @@ func (x *exporter) selects(t graph.EdgeType) bool {
 	}
 	def, ok := x.snapshot.schema.EdgeTypeByID(t)
 	return ok && def.HasVariant(x.q.Edges)
+}
+
+// separates reports whether the edges of lists with the given direction belong in ExportPage.HiddenEdges.
+func (x *exporter) separates(dir graph.Direction) bool {
+	return x.q.WithHiddenEdges && dir == graph.HiddenOut
 }
 
 // sourceTypes returns the vertex types whose rows an export of edge types must read, in ascending order. It returns nil
@@ -200,7 +210,7 @@ func (x *exporter) readRow(key []byte, first uint64) error {
 	}
 
 	l, page, isList := codec.ParseListKey(key)
-	selectsDir := l.Dir == graph.Out || x.q.Owner.Type != 0
+	selectsDir := l.Dir == graph.Out || x.separates(l.Dir) || x.q.Owner.Type != 0
 	if !isList || len(page) > 0 || !selectsDir || !x.selects(l.Type) {
 		return nil
 	}
@@ -295,7 +305,12 @@ func (x *exporter) addEdge(def *graph.EdgeTypeDef, l graph.ListKey, e edgelist.E
 	if l.IsInverse() || ownerIsNeighbor {
 		edge.Src, edge.Dst = edge.Dst, edge.Src
 	}
-	x.out.Edges = append(x.out.Edges, edge)
+
+	if x.separates(l.Dir) {
+		x.out.HiddenEdges = append(x.out.HiddenEdges, edge)
+	} else {
+		x.out.Edges = append(x.out.Edges, edge)
+	}
 	x.size += 32 + len(edge.Props)
 }
 

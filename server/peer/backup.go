@@ -90,6 +90,8 @@ func (k *backupServer) ReadExport(
 		Hidden:   req.GetHidden(),
 		Owner:    graph.Vertex{Type: graph.VertexType(req.GetOwnerType()), ID: req.GetOwnerId()},
 		Stubs:    mapSlice(req.GetStubs(), stubFromProto),
+
+		WithHiddenEdges: req.GetWithHiddenEdges(),
 	}
 	x, err := k.local.ReadExport(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, q,
 		snapshot.ExportCursor{Row: req.GetRow(), Neighbor: req.GetNeighbor()})
@@ -98,9 +100,7 @@ func (k *backupServer) ReadExport(
 	}
 
 	return &peerv1.ReadExportResponse{
-		Edges: mapSlice(x.Edges, func(e snapshot.ExportedEdge) *peerv1.ExportedEdge {
-			return &peerv1.ExportedEdge{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Time: e.Time, Properties: e.Props}
-		}),
+		Edges: mapSlice(x.Edges, exportedEdgeToProto),
 		Counters: mapSlice(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
 			return &peerv1.ExportedCounter{Counter: counterRefToProto(c.Counter), Value: counterValueToProto(c)}
 		}),
@@ -110,7 +110,24 @@ func (k *backupServer) ReadExport(
 		Row:      x.Next.Row,
 		Neighbor: x.Next.Neighbor,
 		Done:     x.Done,
+
+		HiddenEdges:     mapSlice(x.HiddenEdges, exportedEdgeToProto),
+		WithHiddenEdges: q.WithHiddenEdges,
 	}, nil
+}
+
+func exportedEdgeToProto(e snapshot.ExportedEdge) *peerv1.ExportedEdge {
+	return &peerv1.ExportedEdge{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Time: e.Time, Properties: e.Props}
+}
+
+func exportedEdgeFromProto(e *peerv1.ExportedEdge) snapshot.ExportedEdge {
+	return snapshot.ExportedEdge{
+		Type:  graph.EdgeType(e.GetType()),
+		Src:   e.GetSrc(),
+		Dst:   e.GetDst(),
+		Time:  e.GetTime(),
+		Props: e.GetProperties(),
+	}
 }
 
 func stubToProto(s snapshot.Stub) *peerv1.EdgeStub {
@@ -206,18 +223,16 @@ func (c *Client) ReadExport(
 		Stubs:      mapSlice(q.Stubs, stubToProto),
 		Row:        from.Row,
 		Neighbor:   from.Neighbor,
+
+		WithHiddenEdges: q.WithHiddenEdges,
 	})
+	if err == nil && r.GetWithHiddenEdges() != q.WithHiddenEdges {
+		return snapshot.ExportPage{}, graph.Invalidf("include_hidden", "",
+			"a node has an older release, which cannot export hidden edges; upgrade all nodes, or omit those edges")
+	}
 
 	return snapshot.ExportPage{
-		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) snapshot.ExportedEdge {
-			return snapshot.ExportedEdge{
-				Type:  graph.EdgeType(e.GetType()),
-				Src:   e.GetSrc(),
-				Dst:   e.GetDst(),
-				Time:  e.GetTime(),
-				Props: e.GetProperties(),
-			}
-		}),
+		Edges:  mapSlice(r.GetEdges(), exportedEdgeFromProto),
 		Values: mapSlice(r.GetValues(), exportedValueFromProto),
 		Hidden: mapSlice(r.GetHidden(), vertexJobFromProto),
 		Stubs:  mapSlice(r.GetStubs(), stubFromProto),
@@ -232,5 +247,7 @@ func (c *Client) ReadExport(
 		}),
 		Next: snapshot.ExportCursor{Row: r.GetRow(), Neighbor: r.GetNeighbor()},
 		Done: r.GetDone(),
+
+		HiddenEdges: mapSlice(r.GetHiddenEdges(), exportedEdgeFromProto),
 	}, err
 }

@@ -480,7 +480,10 @@ type ExportEdgesRequest struct {
 	// If set, the export has only the outgoing and incoming edges of this vertex, including hidden
 	// ones. The vertex is the source of its symmetric edges. Incoming edges may lack writes that were
 	// not yet acknowledged with `wait: BOTH`.
-	Vertex        *Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	Vertex *Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// If true, the export also has the hidden edges of the same snapshot. They come in messages of their
+	// own, which have `hidden` set. That also applies to an export with `vertex`.
+	IncludeHidden bool `protobuf:"varint,3,opt,name=include_hidden,json=includeHidden,proto3" json:"include_hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -529,6 +532,13 @@ func (x *ExportEdgesRequest) GetVertex() *Vertex {
 	return nil
 }
 
+func (x *ExportEdgesRequest) GetIncludeHidden() bool {
+	if x != nil {
+		return x.IncludeHidden
+	}
+	return false
+}
+
 type ExportEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 1,000 edges. Empty if the message only reports progress.
@@ -537,7 +547,9 @@ type ExportEdgesResponse struct {
 	Done float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
 	// If present, it holds the edges and `edges` is empty. The server uses this faster form only if the
 	// call has the gRPC header `liana-packed-export: 1`.
-	Packed        *PackedExport `protobuf:"bytes,3,opt,name=packed,proto3,oneof" json:"packed,omitempty"`
+	Packed *PackedExport `protobuf:"bytes,3,opt,name=packed,proto3,oneof" json:"packed,omitempty"`
+	// True if the request has `include_hidden`, and the edges of this message are hidden.
+	Hidden        bool `protobuf:"varint,4,opt,name=hidden,proto3" json:"hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,6 +603,13 @@ func (x *ExportEdgesResponse) GetPacked() *PackedExport {
 		return x.Packed
 	}
 	return nil
+}
+
+func (x *ExportEdgesResponse) GetHidden() bool {
+	if x != nil {
+		return x.Hidden
+	}
+	return false
 }
 
 // A sequence of edges, divided into runs. The edges of a run have the same source, type and destination type.
@@ -1688,14 +1707,16 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\brepaired\x18\t \x03(\tR\brepaired\x12'\n" +
 	"\x0frepaired_faults\x18\n" +
 	" \x01(\x04R\x0erepairedFaults\x12\x12\n" +
-	"\x04step\x18\v \x01(\tR\x04step\"R\n" +
+	"\x04step\x18\v \x01(\tR\x04step\"y\n" +
 	"\x12ExportEdgesRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12(\n" +
-	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x8f\x01\n" +
+	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12%\n" +
+	"\x0einclude_hidden\x18\x03 \x01(\bR\rincludeHidden\"\xa7\x01\n" +
 	"\x13ExportEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x01R\x04done\x123\n" +
-	"\x06packed\x18\x03 \x01(\v2\x16.liana.v1.PackedExportH\x00R\x06packed\x88\x01\x01B\t\n" +
+	"\x06packed\x18\x03 \x01(\v2\x16.liana.v1.PackedExportH\x00R\x06packed\x88\x01\x01\x12\x16\n" +
+	"\x06hidden\x18\x04 \x01(\bR\x06hiddenB\t\n" +
 	"\a_packed\"R\n" +
 	"\fPackedExport\x12,\n" +
 	"\x06groups\x18\x01 \x03(\v2\x14.liana.v1.PackedRunsR\x06groups\x12\x14\n" +

@@ -525,12 +525,13 @@ type ReadExportRequest struct {
 	// See snapshot.ExportQuery.Labeled.
 	Labeled []*ExportedValue `protobuf:"bytes,8,rep,name=labeled,proto3" json:"labeled,omitempty"`
 	// See snapshot.ExportQuery for the remaining fields.
-	Hidden        bool        `protobuf:"varint,20,opt,name=hidden,proto3" json:"hidden,omitempty"`
-	OwnerType     uint32      `protobuf:"varint,21,opt,name=owner_type,json=ownerType,proto3" json:"owner_type,omitempty"`
-	OwnerId       uint64      `protobuf:"varint,22,opt,name=owner_id,json=ownerId,proto3" json:"owner_id,omitempty"`
-	Stubs         []*EdgeStub `protobuf:"bytes,23,rep,name=stubs,proto3" json:"stubs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Hidden          bool        `protobuf:"varint,20,opt,name=hidden,proto3" json:"hidden,omitempty"`
+	OwnerType       uint32      `protobuf:"varint,21,opt,name=owner_type,json=ownerType,proto3" json:"owner_type,omitempty"`
+	OwnerId         uint64      `protobuf:"varint,22,opt,name=owner_id,json=ownerId,proto3" json:"owner_id,omitempty"`
+	Stubs           []*EdgeStub `protobuf:"bytes,23,rep,name=stubs,proto3" json:"stubs,omitempty"`
+	WithHiddenEdges bool        `protobuf:"varint,24,opt,name=with_hidden_edges,json=withHiddenEdges,proto3" json:"with_hidden_edges,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReadExportRequest) Reset() {
@@ -647,6 +648,13 @@ func (x *ReadExportRequest) GetStubs() []*EdgeStub {
 	return nil
 }
 
+func (x *ReadExportRequest) GetWithHiddenEdges() bool {
+	if x != nil {
+		return x.WithHiddenEdges
+	}
+	return false
+}
+
 // See snapshot.Stub.
 type EdgeStub struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -723,12 +731,15 @@ type ReadExportResponse struct {
 	Row      []byte                 `protobuf:"bytes,3,opt,name=row,proto3" json:"row,omitempty"`
 	Neighbor uint64                 `protobuf:"varint,4,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
 	// This is the last page.
-	Done          bool             `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
-	Values        []*ExportedValue `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`
-	Hidden        []*VertexJob     `protobuf:"bytes,20,rep,name=hidden,proto3" json:"hidden,omitempty"`
-	Stubs         []*EdgeStub      `protobuf:"bytes,21,rep,name=stubs,proto3" json:"stubs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Done        bool             `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	Values      []*ExportedValue `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`
+	Hidden      []*VertexJob     `protobuf:"bytes,20,rep,name=hidden,proto3" json:"hidden,omitempty"`
+	Stubs       []*EdgeStub      `protobuf:"bytes,21,rep,name=stubs,proto3" json:"stubs,omitempty"`
+	HiddenEdges []*ExportedEdge  `protobuf:"bytes,22,rep,name=hidden_edges,json=hiddenEdges,proto3" json:"hidden_edges,omitempty"`
+	// Repeats the field of the request, because a node that does not know it would omit the hidden edges.
+	WithHiddenEdges bool `protobuf:"varint,23,opt,name=with_hidden_edges,json=withHiddenEdges,proto3" json:"with_hidden_edges,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReadExportResponse) Reset() {
@@ -815,6 +826,20 @@ func (x *ReadExportResponse) GetStubs() []*EdgeStub {
 		return x.Stubs
 	}
 	return nil
+}
+
+func (x *ReadExportResponse) GetHiddenEdges() []*ExportedEdge {
+	if x != nil {
+		return x.HiddenEdges
+	}
+	return nil
+}
+
+func (x *ReadExportResponse) GetWithHiddenEdges() bool {
+	if x != nil {
+		return x.WithHiddenEdges
+	}
+	return false
 }
 
 // The length of a list, or a metric if metric is not 0.
@@ -1077,7 +1102,7 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\fR\x04last\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\fR\x06digest\x12\x18\n" +
-	"\acontent\x18\x05 \x01(\fR\acontent\"\xf6\x02\n" +
+	"\acontent\x18\x05 \x01(\fR\acontent\"\xa2\x03\n" +
 	"\x11ReadExportRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1a\n" +
@@ -1092,12 +1117,13 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"owner_type\x18\x15 \x01(\rR\townerType\x12\x19\n" +
 	"\bowner_id\x18\x16 \x01(\x04R\aownerId\x12'\n" +
-	"\x05stubs\x18\x17 \x03(\v2\x11.peer.v1.EdgeStubR\x05stubs\"]\n" +
+	"\x05stubs\x18\x17 \x03(\v2\x11.peer.v1.EdgeStubR\x05stubs\x12*\n" +
+	"\x11with_hidden_edges\x18\x18 \x01(\bR\x0fwithHiddenEdges\"]\n" +
 	"\bEdgeStub\x12\x19\n" +
 	"\bsrc_type\x18\x01 \x01(\rR\asrcType\x12\x10\n" +
 	"\x03src\x18\x02 \x01(\x04R\x03src\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\rR\x04type\x12\x10\n" +
-	"\x03dst\x18\x04 \x01(\x04R\x03dst\"\xbe\x02\n" +
+	"\x03dst\x18\x04 \x01(\x04R\x03dst\"\xa4\x03\n" +
 	"\x12ReadExportResponse\x12+\n" +
 	"\x05edges\x18\x01 \x03(\v2\x15.peer.v1.ExportedEdgeR\x05edges\x124\n" +
 	"\bcounters\x18\x02 \x03(\v2\x18.peer.v1.ExportedCounterR\bcounters\x12\x10\n" +
@@ -1106,7 +1132,9 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x04done\x18\x05 \x01(\bR\x04done\x12.\n" +
 	"\x06values\x18\x06 \x03(\v2\x16.peer.v1.ExportedValueR\x06values\x12*\n" +
 	"\x06hidden\x18\x14 \x03(\v2\x12.peer.v1.VertexJobR\x06hidden\x12'\n" +
-	"\x05stubs\x18\x15 \x03(\v2\x11.peer.v1.EdgeStubR\x05stubs\"\x9e\x01\n" +
+	"\x05stubs\x18\x15 \x03(\v2\x11.peer.v1.EdgeStubR\x05stubs\x128\n" +
+	"\fhidden_edges\x18\x16 \x03(\v2\x15.peer.v1.ExportedEdgeR\vhiddenEdges\x12*\n" +
+	"\x11with_hidden_edges\x18\x17 \x01(\bR\x0fwithHiddenEdges\"\x9e\x01\n" +
 	"\rExportedValue\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tedge_type\x18\x02 \x01(\rR\bedgeType\x12\x1c\n" +
@@ -1181,23 +1209,24 @@ var file_peer_v1_backup_proto_depIdxs = []int32{
 	11, // 8: peer.v1.ReadExportResponse.values:type_name -> peer.v1.ExportedValue
 	18, // 9: peer.v1.ReadExportResponse.hidden:type_name -> peer.v1.VertexJob
 	9,  // 10: peer.v1.ReadExportResponse.stubs:type_name -> peer.v1.EdgeStub
-	19, // 11: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
-	20, // 12: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
-	0,  // 13: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
-	2,  // 14: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
-	4,  // 15: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
-	6,  // 16: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
-	8,  // 17: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
-	1,  // 18: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
-	3,  // 19: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
-	5,  // 20: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
-	7,  // 21: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
-	10, // 22: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
-	18, // [18:23] is the sub-list for method output_type
-	13, // [13:18] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	12, // 11: peer.v1.ReadExportResponse.hidden_edges:type_name -> peer.v1.ExportedEdge
+	19, // 12: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
+	20, // 13: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
+	0,  // 14: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
+	2,  // 15: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
+	4,  // 16: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
+	6,  // 17: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
+	8,  // 18: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
+	1,  // 19: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
+	3,  // 20: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
+	5,  // 21: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
+	7,  // 22: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
+	10, // 23: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
+	19, // [19:24] is the sub-list for method output_type
+	14, // [14:19] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_backup_proto_init() }

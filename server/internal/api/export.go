@@ -20,7 +20,7 @@ const exportMessageRows = 1000
 func (s *adminService) ExportEdges(
 	req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse],
 ) error {
-	var q snapshot.ExportQuery
+	q := snapshot.ExportQuery{WithHiddenEdges: req.GetIncludeHidden()}
 	first, err := s.ids.read(stream.Context(), graph.ReadOptions{Level: graph.Linearizable},
 		func(sc schemaCodec) (err error) {
 			if req.GetType() != "" {
@@ -41,12 +41,23 @@ func (s *adminService) ExportEdges(
 
 	packed := hasHeader(stream.Context(), pb.PackedExportHeader)
 	return s.export(stream, first, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
-		if packed && len(part.Edges) > 0 {
-			return sendPacked(stream, enc, part.Edges, done)
+		send := func(edges []snapshot.ExportedEdge, hidden bool) error {
+			if packed && len(edges) > 0 {
+				return sendPacked(stream.Context(), enc, edges, func(chunk *pb.PackedExport) error {
+					return stream.Send(&pb.ExportEdgesResponse{Packed: chunk, Hidden: hidden, Done: done})
+				})
+			}
+			return sendInChunks(stream.Context(), enc, edges, enc.encodeExportedEdge, func(chunk []*pb.Edge) error {
+				return stream.Send(&pb.ExportEdgesResponse{Edges: chunk, Hidden: hidden, Done: done})
+			})
 		}
-		return sendInChunks(stream.Context(), enc, part.Edges, enc.encodeExportedEdge, func(edges []*pb.Edge) error {
-			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
-		})
+
+		if len(part.HiddenEdges) > 0 {
+			if err := send(part.HiddenEdges, true); err != nil {
+				return err
+			}
+		}
+		return send(part.Edges, false)
 	})
 }
 
@@ -169,8 +180,9 @@ func (s *adminService) export(
 			return graph.ErrSchemaChanged
 		}
 
-		part.Edges = slices.DeleteFunc(part.Edges,
-			func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
+		isDropped := func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) }
+		part.Edges = slices.DeleteFunc(part.Edges, isDropped)
+		part.HiddenEdges = slices.DeleteFunc(part.HiddenEdges, isDropped)
 		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
 			// A derived counter that is complete now may not have been when the snapshot was taken.
 			t, m := c.Counter.Vertex.Type, c.Counter.Metric

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/grpc"
-
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/snapshot"
@@ -16,15 +14,14 @@ import (
 
 // sendPacked sends edges by column, in messages of limited size.
 func sendPacked(
-	stream grpc.ServerStreamingServer[pb.ExportEdgesResponse], enc *encoder, edges []snapshot.ExportedEdge,
-	done float64,
+	ctx context.Context, enc *encoder, edges []snapshot.ExportedEdge, send func(*pb.PackedExport) error,
 ) error {
 	for chunk := range slices.Chunk(edges, exportMessageRows) {
-		packed, err := enc.packExport(stream.Context(), chunk)
+		packed, err := enc.packExport(ctx, chunk)
 		if err != nil {
 			return err
 		}
-		if err := stream.Send(&pb.ExportEdgesResponse{Packed: packed, Done: done}); err != nil {
+		if err := send(packed); err != nil {
 			return err
 		}
 	}

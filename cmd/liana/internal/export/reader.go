@@ -21,7 +21,7 @@ const defaultExportStall = 2 * time.Minute
 // Reader streams the edges or counters of a cluster that match a filter.
 type Reader struct {
 	Admin lianav1.AdminClient
-	// Graph is needed only for AllEdges, and if Filter has a vertex.
+	// Graph is needed only if Filter has a vertex.
 	Graph  lianav1.GraphClient
 	Filter Filter
 	// StallTimeout limits the wait for each message. Zero means two minutes.
@@ -57,32 +57,39 @@ func (f Filter) Matches(a, b *lianav1.Vertex) bool {
 		slices.Contains(f.VertexTypes, a.GetType()) || slices.Contains(f.VertexTypes, b.GetType())
 }
 
-// Edges calls fn for each edge of a type, or of all types if edgeType is empty. It returns the
-// number of edges. The edges come from a snapshot, unless the filter has a vertex.
-func (r Reader) Edges(ctx context.Context, edgeType string, fn func(*lianav1.Edge) error) (uint64, error) {
-	if r.Filter.Vertex != nil {
-		return r.vertexEdges(ctx, r.Filter.Vertex, edgeType, fn)
-	}
+// Edges calls fn for each edge of a type, or of all types if edgeType is empty. It returns the number of edges. They
+// come from one snapshot, unless the filter has a vertex and the policy is OmitHidden.
+func (r Reader) Edges(
+	ctx context.Context, edgeType string, policy HiddenPolicy, fn func(*lianav1.Edge) error,
+) (uint64, error) {
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
 	defer sink.bar.Clear()
-	err := r.receiveEdges(ctx, &lianav1.ExportEdgesRequest{Type: edgeType},
-		func(resp *lianav1.ExportEdgesResponse) error {
-			return sink.add(slices.DeleteFunc(resp.GetEdges(),
-				func(e *lianav1.Edge) bool { return !r.Filter.Matches(e.GetSrc(), e.GetDst()) }), resp.GetDone())
-		})
+
+	read := r.readSnapshot
+	if r.Filter.Vertex != nil {
+		read = r.readVertex
+	}
+	err := read(ctx, edgeType, policy, &sink)
 	return sink.count, err
 }
 
-// receiveEdges calls visit with each message of an export. It asks for the packed form, and unpacks it for visit.
-func (r Reader) receiveEdges(
-	ctx context.Context, req *lianav1.ExportEdgesRequest, visit func(*lianav1.ExportEdgesResponse) error,
+// readSnapshot passes the selected edges of one snapshot to sink.
+func (r Reader) readSnapshot(
+	ctx context.Context, edgeType string, policy HiddenPolicy, sink *rowSink[*lianav1.Edge],
 ) error {
+	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: r.Filter.Vertex, IncludeHidden: policy != OmitHidden}
 	ctx = metadata.AppendToOutgoingContext(ctx, lianav1.PackedExportHeader, "1")
 	return cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, req, func(resp *lianav1.ExportEdgesResponse) error {
 		if !resp.Unpack() {
 			return cli.ErrMalformedPage
 		}
-		return visit(resp)
+
+		edges := slices.DeleteFunc(resp.GetEdges(),
+			func(e *lianav1.Edge) bool { return !r.Filter.Matches(e.GetSrc(), e.GetDst()) })
+		if resp.GetHidden() && policy == StopAtHidden && len(edges) > 0 {
+			return hiddenEdgeError(edges[0])
+		}
+		return sink.add(edges, resp.GetDone())
 	})
 }
 

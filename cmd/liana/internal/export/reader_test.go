@@ -53,7 +53,7 @@ func TestReaderAsksForPackedPagesAndChecksThem(t *testing.T) {
 	r := Reader{Admin: damagingServer{}, Graph: damagingServer{}, Console: cli.Console{Stderr: io.Discard}}
 	ignore := func(*lianav1.Edge) error { return nil }
 
-	if _, err := r.Edges(t.Context(), "", ignore); !errors.Is(err, cli.ErrMalformedPage) {
+	if _, err := r.Edges(t.Context(), "", OmitHidden, ignore); !errors.Is(err, cli.ErrMalformedPage) {
 		t.Errorf("export: got the error %v, want %v", err, cli.ErrMalformedPage)
 	}
 

@@ -2,6 +2,7 @@ package export
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -13,51 +14,68 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexEdges calls fn once for each outgoing and incoming edge of v, and returns the number of
-// edges. If edgeType is not empty, it selects one edge type. vertexEdges reads only the edge lists
-// of v, page by page, so the result is not a snapshot. The server echoes the ID of v in each edge, so
-// that ID must be in the form that cli.CanonicalID returns.
+// readVertex passes each outgoing and incoming edge of the filter's vertex to sink. If edgeType is not empty, it
+// selects one edge type.
 //
-// Reads omit hidden edges, including those between v and other hidden vertices. If v itself is not active,
-// vertexEdges therefore exports it from a snapshot, which needs the admin role.
-func (r Reader) vertexEdges(
-	ctx context.Context, v *lianav1.Vertex, edgeType string, fn func(*lianav1.Edge) error,
-) (uint64, error) {
+// Only a snapshot has hidden edges, and it needs the admin role. With OmitHidden, readVertex therefore reads the lists
+// of an active vertex page by page instead. If the vertex itself is hidden, it passes all edges under every policy.
+func (r Reader) readVertex(
+	ctx context.Context, edgeType string, policy HiddenPolicy, sink *rowSink[*lianav1.Edge],
+) error {
+	v := r.Filter.Vertex
 	schema, err := cli.FetchSchema(ctx, r.Admin)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	active, err := r.isActive(ctx, v)
 	if err != nil {
-		return 0, err
+		return err
 	}
 
 	requests := listRequests(schema, v, edgeType)
 	if len(requests) == 0 && edgeType != "" {
-		return 0, cli.Usagef("--edge-type: vertex type %q has no edge type %q; see `liana schema get`",
+		return cli.Usagef("--edge-type: vertex type %q has no edge type %q; see `liana schema get`",
 			v.GetType(), edgeType)
 	}
 
-	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
-	defer sink.bar.Clear()
+	if active && policy == OmitHidden {
+		return r.readLists(ctx, requests, sink)
+	}
 	if !active {
-		err := r.readHiddenVertex(ctx, v, edgeType, &sink)
-		return sink.count, err
+		policy = IncludeHidden
 	}
 
+	err = r.readSnapshot(ctx, edgeType, policy, sink)
+	if status.Code(err) == codes.PermissionDenied {
+		if active {
+			return errors.New("only an API key with the admin role can tell whether the vertex has hidden " +
+				"edges; use such a key, or add --hidden omit")
+		}
+		r.Console.Logf("%s is hidden, so its export needs an API key with the admin role", cli.FormatVertex(v))
+	}
+	if err != nil {
+		return err
+	}
+
+	_, err = r.isActive(ctx, v) // A deletion may have started before the snapshot.
+	return err
+}
+
+// readLists passes the lists of the filter's vertex to sink, and fails if the vertex is no longer active afterward.
+func (r Reader) readLists(
+	ctx context.Context, requests []*lianav1.ListEdgesRequest, sink *rowSink[*lianav1.Edge],
+) error {
 	for _, request := range requests {
-		if err := r.readList(ctx, request, &sink); err != nil {
-			return sink.count, err
+		if err := r.readList(ctx, request, sink); err != nil {
+			return err
 		}
 	}
 
-	if active, err = r.isActive(ctx, v); err != nil {
-		return sink.count, err
+	active, err := r.isActive(ctx, r.Filter.Vertex)
+	if err == nil && !active {
+		return fmt.Errorf("%s was hidden during the export; repeat the command", cli.FormatVertex(r.Filter.Vertex))
 	}
-	if !active {
-		return sink.count, fmt.Errorf("%s was hidden during the export; repeat the command", cli.FormatVertex(v))
-	}
-	return sink.count, nil
+	return err
 }
 
 // isActive returns false if v is hidden, or is being hidden or unhidden. It fails if v is being deleted.
@@ -70,24 +88,6 @@ func (r Reader) isActive(ctx context.Context, v *lianav1.Vertex) (bool, error) {
 		return false, fmt.Errorf("cannot export the edges of %s because it is being deleted", cli.FormatVertex(v))
 	}
 	return job.GetState() == lianav1.VertexState_VERTEX_ACTIVE, nil
-}
-
-// readHiddenVertex passes all edges of v to sink, including hidden ones.
-func (r Reader) readHiddenVertex(
-	ctx context.Context, v *lianav1.Vertex, edgeType string, sink *rowSink[*lianav1.Edge],
-) error {
-	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: v}
-	err := r.receiveEdges(ctx, req,
-		func(resp *lianav1.ExportEdgesResponse) error { return sink.add(resp.GetEdges(), -1) })
-	if status.Code(err) == codes.PermissionDenied {
-		r.Console.Logf("%s is hidden, so its export needs an API key with the admin role", cli.FormatVertex(v))
-	}
-	if err != nil {
-		return err
-	}
-
-	_, err = r.isActive(ctx, v) // A deletion may have started before the snapshot.
-	return err
 }
 
 // listRequests returns a request for the first page of each edge list that v can have.

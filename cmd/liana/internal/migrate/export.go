@@ -117,14 +117,14 @@ that needs these columns comes after the first 10,000.
 An edge of a symmetric type appears once, with the smaller ID as its source if IDs are integers.
 
 The export stops if a selected edge belongs to a hidden vertex, unless --hidden decides. With include,
-such edges come first and look like all others, so save the output of "liana vertex hidden" too. They
-are read from one snapshot for each hidden vertex.
+such edges look like all others, so save the output of "liana vertex hidden" too. The hidden edges of
+a source can be apart from its visible ones.
 ` + exportHelp + `
 
 --vertex exports the outgoing and incoming edges of one vertex, with that vertex as the source of
-symmetric edges. It reads only the lists of that vertex, so it is not a snapshot. With --hidden omit,
-it needs only the read role. If the vertex itself is hidden, the command needs the admin role, and
-exports all of its edges from a snapshot. The vertex stays hidden.`,
+symmetric edges. It reads only the lists of that vertex. With --hidden omit, it needs only the read
+role, but is not a snapshot. If the vertex itself is hidden, the command needs the admin role,
+and exports all of its edges from a snapshot. The vertex stays hidden.`,
 		Example: `  liana export edges --file edges.csv
   liana export edges --edge-type like --file likes.parquet
   liana export edges --edge-type like --file-format jsonl | gzip > likes.jsonl.gz
@@ -147,7 +147,7 @@ exports all of its edges from a snapshot. The vertex stays hidden.`,
 				}
 				rows := export.NewEdgeWriter(flags.format, w, allColumns || slices.ContainsFunc(schema.EdgeTypes(),
 					func(def *graph.EdgeTypeDef) bool { return def.Labels != graph.NoLabels || def.TTL > 0 }))
-				n, err := export.NewReader(env, filter).AllEdges(cmd.Context(), edgeType, policy, rows.Write)
+				n, err := export.NewReader(env, filter).Edges(cmd.Context(), edgeType, policy, rows.Write)
 				if err != nil {
 					return n, err
 				}

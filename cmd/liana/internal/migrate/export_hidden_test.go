@@ -1,11 +1,20 @@
 package migrate_test
 
 import (
+	"context"
+	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func TestExportOmitsHiddenEdgesOnlyOnRequest(t *testing.T) {
@@ -46,5 +55,58 @@ func TestExportOmitsHiddenEdgesOnlyOnRequest(t *testing.T) {
 		if got := export(flags); !slices.Equal(got, before[flags]) {
 			t.Errorf("%q: got %q, want %q", flags, got, before[flags])
 		}
+	}
+}
+
+// Each stream takes a snapshot, which pauses the cluster's writes, so their number must not follow the hidden vertices.
+func TestExportReadsHiddenEdgesFromOneSnapshot(t *testing.T) {
+	t.Parallel()
+	n := clitest.StartNode(t, mixedIDSchema)
+	const users = 8
+	for i := range users {
+		n.Run(fmt.Sprintf("edge add user:u%d like note:%d --prop k=%[1]d", i, i%3))
+		n.Run(fmt.Sprintf("edge add user:u%d friend user:u%d", i, (i+1)%users))
+		n.Run(fmt.Sprintf("edge add user:u%d follow user:u%d", i, i/2))
+	}
+
+	streams := 0
+	count := func(
+		ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+		opts ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		streams++
+		return open(ctx, desc, conn, method, opts...)
+	}
+	conn, err := grpc.NewClient(n.Addr,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStreamInterceptor(count))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+
+	read := func(policy export.HiddenPolicy) (edges []string) {
+		reader := export.Reader{Admin: lianav1.NewAdminClient(conn), Console: cli.Console{Stderr: io.Discard}}
+		_, err := reader.Edges(t.Context(), "", policy, func(e *lianav1.Edge) error {
+			edges = append(edges, fmt.Sprint(cli.FormatEdge(e), e.GetTime(), e.GetProperties()))
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		slices.Sort(edges)
+		return edges
+	}
+	want := read(export.OmitHidden)
+	if len(want) != 3*users {
+		t.Fatalf("got %d edges, want %d", len(want), 3*users)
+	}
+
+	n.Run("vertex hide user:u0 user:u1 user:u5 note:1 --wait")
+	streams = 0
+	if got := read(export.IncludeHidden); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if streams != 1 {
+		t.Errorf("the export opened %d streams, want 1", streams)
 	}
 }

@@ -382,7 +382,7 @@ func (s *story) checkModel() {
 	})
 
 	reader := export.Reader{Admin: s.env.Admin(), Console: s.env.Console}
-	gotEdges, err := reader.Edges(s.Context(), "", func(got *lianav1.Edge) error {
+	gotEdges, err := reader.Edges(s.Context(), "", export.OmitHidden, func(got *lianav1.Edge) error {
 		e := storyEdge{edgeType: got.GetType()}
 		e.user, _ = strconv.Atoi(got.GetSrc().GetId())
 		e.note, _ = strconv.Atoi(got.GetDst().GetId())

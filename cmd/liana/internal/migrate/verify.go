@@ -213,9 +213,6 @@ func printVerifyReport(w io.Writer, v verify.Report) {
 		fmt.Fprintf(w, "not repaired: %s of hidden vertices; correct the source, or unhide them and repair again\n",
 			cli.Plural(v.HiddenDifferences, "edge"))
 	}
-	if v.NewlyHidden {
-		fmt.Fprintln(w, "not compared: the edges that were hidden during the comparison; repeat the command")
-	}
 	if v.Skipped > 0 {
 		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, unhidden or deleted\n",
 			cli.Plural(v.Skipped, "edge"))

@@ -79,7 +79,7 @@ func (c *Coordinator) exportVertex(
 
 		for _, s := range state.GetShards() {
 			for stubs := range slices.Chunk(byShard[s], snapshot.MaxStubs) {
-				lookup := snapshot.ExportQuery{Owner: q.Owner, Stubs: stubs}
+				lookup := snapshot.ExportQuery{Owner: q.Owner, WithHiddenEdges: q.WithHiddenEdges, Stubs: stubs}
 				if err := c.exportShard(ctx, state.GetBackup(), s, lookup, emitPart); err != nil {
 					return fmt.Errorf("shard %d: %w", s.GetId(), err)
 				}

@@ -73,7 +73,7 @@ func checkOnlySampleData(ctx context.Context, env *cli.Env, data *demoData) erro
 	}
 
 	reader := export.NewReader(env, export.Filter{})
-	_, err := reader.AllEdges(ctx, "", export.IncludeHidden, func(e *lianav1.Edge) error {
+	_, err := reader.Edges(ctx, "", export.IncludeHidden, func(e *lianav1.Edge) error {
 		name := cli.FormatEdge(e)
 		if !unwritten[name] && name != "user:42 like note:7" && name != "user:1 follow user:42" {
 			return notEmptyError(env, "the edge "+name)

@@ -290,7 +290,7 @@ func (w *watcher) printSnapshot(ctx context.Context, request *lianav1.WatchReque
 		kinds = []string{""}
 	}
 	for _, kind := range kinds {
-		_, err := reader.Edges(ctx, kind, func(e *lianav1.Edge) error {
+		_, err := reader.Edges(ctx, kind, export.OmitHidden, func(e *lianav1.Edge) error {
 			if !filter.Matches(e.GetSrc(), e.GetDst()) {
 				return nil
 			}

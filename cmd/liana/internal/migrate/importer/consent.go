@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -53,7 +54,7 @@ func (r *importer) prepareConsent(ctx context.Context, opts Options) error {
 func mayHaveEdges(ctx context.Context, t datasource.Target, edgeType string) bool {
 	errFound := errors.New("found an edge")
 	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
-	_, err := reader.Edges(ctx, edgeType, func(*lianav1.Edge) error { return errFound })
+	_, err := reader.Edges(ctx, edgeType, export.IncludeHidden, func(*lianav1.Edge) error { return errFound })
 	return err != nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -25,13 +26,14 @@ func checkUnused(ctx context.Context, t datasource.Target) error {
 		return errors.New("the cluster has a sink")
 	}
 
-	// An export omits deleted and hidden edges, but the log has their history.
+	// An export omits deleted edges, but the log has their history.
 	if err := checkNoChanges(ctx, t); err != nil {
 		return err
 	}
 
 	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
-	if _, err := reader.Edges(ctx, "", func(*lianav1.Edge) error { return errInUse }); err != nil {
+	_, err = reader.Edges(ctx, "", export.IncludeHidden, func(*lianav1.Edge) error { return errInUse })
+	if err != nil {
 		return err
 	}
 	_, err = reader.Counters(ctx, func(*lianav1.ExportedCounter) error { return errInUse })

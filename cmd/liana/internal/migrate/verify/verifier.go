@@ -224,16 +224,14 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 		}
 
 		exported[t.name] = true
-		_, err := reader.AllEdges(ctx, t.name, export.IncludeHidden, func(e *lianav1.Edge) error {
+		_, err := reader.Edges(ctx, t.name, export.IncludeHidden, func(e *lianav1.Edge) error {
 			i := v.typeIndex(t.name, e.GetDst().GetType())
 			if i < 0 {
 				return nil
 			}
 			return join.add(storedSide, v.recordOf(i, e))
 		})
-		if errors.Is(err, export.ErrNewlyHidden) {
-			v.report.NewlyHidden = true
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 	}

@@ -76,8 +76,6 @@ type Report struct {
 	HiddenVertices uint64 `json:"hidden_vertices"`
 	// HiddenDifferences counts the differences that concern their edges.
 	HiddenDifferences uint64 `json:"hidden_differences,omitempty"`
-	// NewlyHidden is true if a full comparison may have missed edges that were hidden while it ran.
-	NewlyHidden bool `json:"newly_hidden,omitempty"`
 	// SkippedCounts is the number of edge lists whose length was not verified because it exceeds
 	// MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`
@@ -89,7 +87,7 @@ type Report struct {
 
 // IsPartial reports whether some of the items that were to be compared could not be.
 func (r *Report) IsPartial() bool {
-	return r.Rejected > 0 || r.Skipped > 0 || r.SkippedCounts > 0 || r.NewlyHidden
+	return r.Rejected > 0 || r.Skipped > 0 || r.SkippedCounts > 0
 }
 
 // Run compares source with target, and repairs the target's edges if opts.Repair is set. The
