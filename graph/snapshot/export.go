@@ -144,15 +144,15 @@ func (x *exporter) separates(dir graph.Direction) bool {
 	return x.q.WithHiddenEdges && dir == graph.HiddenOut
 }
 
-// sourceTypes returns the vertex types whose rows an export of edge types must read, in ascending order. It returns nil
-// for any other query.
-func (x *exporter) sourceTypes() (types []graph.VertexType) {
-	if x.q.Counters || x.q.Owner.Type != 0 {
-		return nil
-	}
+// scansEdgeTypes reports whether the query selects all edges of its types.
+func (x *exporter) scansEdgeTypes() bool { return !x.q.Counters && x.q.Owner.Type == 0 }
 
+// sourceTypes returns the vertex types that have selected edges in this shard, in ascending order.
+func (x *exporter) sourceTypes() (types []graph.VertexType) {
+	totals := x.snapshot.totals
 	for _, def := range x.snapshot.schema.EdgeTypes() {
-		if x.selects(def.ID) {
+		hasEdges := totals.Has(def.ID, graph.Out) || x.q.WithHiddenEdges && totals.Has(def.ID, graph.HiddenOut)
+		if hasEdges && x.selects(def.ID) {
 			types = append(types, def.From)
 		}
 	}
@@ -165,6 +165,14 @@ func (x *exporter) sourceTypes() (types []graph.VertexType) {
 // An export of edges seeks past the vertex types that are not their sources, and past the B-tree pages of other lists.
 // It must still visit every vertex of a source type, because a key has the vertex before the edge type.
 func (x *exporter) run(from ExportCursor) error {
+	var sources []graph.VertexType
+	if x.scansEdgeTypes() {
+		if sources = x.sourceTypes(); len(sources) == 0 {
+			x.out.Done = true
+			return nil
+		}
+	}
+
 	var prefix []byte
 	if x.q.Owner.Type != 0 {
 		prefix = codec.AppendVertexKey(nil, x.q.Owner)
@@ -178,7 +186,6 @@ func (x *exporter) run(from ExportCursor) error {
 		ok = x.rows.Next()
 	}
 
-	sources := x.sourceTypes()
 	for n := 0; ok && bytes.HasPrefix(x.rows.Key(), prefix); n++ {
 		if x.full() || n == maxPageRows {
 			return nil

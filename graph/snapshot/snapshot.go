@@ -71,6 +71,7 @@ type Block struct {
 type pinnedSnapshot struct {
 	schema  *graph.Schema
 	logTime int64
+	totals  codec.EdgeCounts
 	load    *graph.Upload // the rows of an uncommitted bulk load are skipped
 	expires time.Time     // guarded by Manager.mu
 
@@ -199,7 +200,7 @@ func (m *Manager) pin(ctx context.Context, id ID, clusterWide bool) (Info, error
 
 // pinView opens iterators on a view. The caller must close the snapshot even after an error.
 func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
-	p := &pinnedSnapshot{schema: v.Schema, logTime: v.Now, load: v.Load}
+	p := &pinnedSnapshot{schema: v.Schema, logTime: v.Now, load: v.Load, totals: v.Totals}
 	for _, span := range codec.ShardParts(v.Shard, v.Descriptor).Spans() {
 		it, err := v.Snapshot.NewIter(span)
 		if err != nil {

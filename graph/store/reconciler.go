@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,7 +23,7 @@ const (
 	idleInterval         = 500 * time.Millisecond
 	expiryInterval       = time.Second
 	expiryRetryInterval  = 100 * time.Millisecond // delay while an outbox is backlogged
-	idleExpiryInterval   = 100 * time.Millisecond // how often a node without callers looks for edges that are due
+	idleExpiryInterval   = 100 * time.Millisecond // how often overdue edges may start a sweep before its time
 )
 
 // reconciler applies this node's schema and configuration to the shards that the node leads. It
@@ -142,17 +141,32 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 
 // awaitSweep waits until the given time, or until edges are due and no caller is waiting. It returns the error of ctx.
 func (c *reconciler) awaitSweep(ctx context.Context, until time.Time) error {
-	hasDueEdges := func(r *replica.Replica) bool {
-		v := r.Views.Peek()
-		return v != nil && r.Views.IsLeader() && v.NextEdgeExpiry <= c.meta.NowMicros()
-	}
+	for {
+		delay := c.timeUntilEdgesExpire()
+		if delay <= 0 { // The last sweep has left them, or callers are waiting.
+			delay = idleExpiryInterval
+		}
+		if err := wait.Sleep(ctx, min(delay, time.Until(until))); err != nil {
+			return err
+		}
 
-	for wait.Sleep(ctx, min(time.Until(until), idleExpiryInterval)) == nil && time.Now().Before(until) {
-		if !c.callers.AreWaiting() && slices.ContainsFunc(c.replicas.All(), hasDueEdges) {
-			break
+		if !time.Now().Before(until) || c.timeUntilEdgesExpire() <= 0 && !c.callers.AreWaiting() {
+			return nil
 		}
 	}
-	return ctx.Err()
+}
+
+// timeUntilEdgesExpire returns the time until the first edge of a shard that this node leads is due, but at most
+// expiryInterval.
+func (c *reconciler) timeUntilEdgesExpire() time.Duration {
+	now := c.meta.NowMicros()
+	due := now + expiryInterval.Microseconds()
+	for _, r := range c.replicas.All() {
+		if v := r.Views.Peek(); v != nil && r.Views.IsLeader() {
+			due = min(due, max(v.NextEdgeExpiry, now))
+		}
+	}
+	return time.Duration(due-now) * time.Microsecond
 }
 
 // runWriteBack writes the unwritten changes of idle replicas to the store. That frees their memory

@@ -208,3 +208,22 @@ func TestExportSkipsOtherVertexTypes(t *testing.T) {
 			len(page.Edges), page.Next.Slot())
 	}
 }
+
+// An import exports a type to find out whether it is empty. This store has more users than one page may visit.
+func TestExportOfEmptyTypeVisitsNoVertex(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	var ms []graph.Mutation
+	for user := range uint64(21_000) {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: node.EdgeType("like"), Src: user, Dst: 1})
+	}
+	node.MutateAll(ms)
+
+	pinSnapshots(node, 1, snapshot.CheckCut)
+	q := snapshot.ExportQuery{Edges: node.EdgeType("follow"), WithHiddenEdges: true}
+	page, err := node.Store.Snapshots.ReadExport(t.Context(), snapshot.ID{Backup: 1}, q, snapshot.ExportCursor{})
+	graphtest.Must(t, err)
+	if !page.Done || len(page.Edges) != 0 {
+		t.Errorf("the first page has %d edges and ends in slot %d, want an empty, complete export",
+			len(page.Edges), page.Next.Slot())
+	}
+}

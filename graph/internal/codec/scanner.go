@@ -54,50 +54,61 @@ type VertexScanner struct {
 	Type       *graph.EdgeTypeDef
 	Vertex     graph.Vertex
 	HasInEdges bool // whether the current vertex has incoming edges of this type
-	buf        []byte
+
+	isPositioned bool // false once Iter has passed its last row
+	buf          []byte
 }
 
 // SeekAfter moves to the first vertex after p and reports whether there is one.
 func (s *VertexScanner) SeekAfter(p VertexPrefix) bool {
-	return s.findVertex(s.Iter.SeekGE(append(append(s.buf[:0], p[:]...), 0xff)))
+	return s.Iter.SeekGE(UpperBound(p)) && s.findVertex()
 }
 
 // Next moves to the next vertex.
 func (s *VertexScanner) Next() bool {
-	return s.findVertex(s.Iter.SeekGE(append(AppendVertexKey(s.buf[:0], s.Vertex), 0xff)))
+	s.buf = append(AppendVertexKey(s.buf[:0], s.Vertex), 0xff)
+	return s.isPositioned && MoveForward(s.Iter, s.buf) && s.findVertex()
 }
 
 // findVertex moves to the first matching vertex at or after the iterator's key.
-func (s *VertexScanner) findVertex(ok bool) bool {
-	for ok {
-		k := s.Iter.Key()
-		slot := binary.BigEndian.Uint16(k)
-		t := graph.VertexType(binary.BigEndian.Uint16(k[2:]))
-
-		if t < s.Type.To {
-			ok = s.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(s.buf[:0], slot),
-				uint16(s.Type.To)))
-			continue
-		}
-		if t > s.Type.To { // This also skips the reserved types, whose keys may be shorter.
-			ok = s.Iter.SeekGE(binary.BigEndian.AppendUint16(s.buf[:0], slot+1))
-			continue
-		}
-
-		s.Vertex = graph.Vertex{Type: t, ID: binary.BigEndian.Uint64(k[4:])}
-		head := AppendHeadKey(s.buf[:0], graph.ListKey{Vertex: s.Vertex, Type: s.Type.ID, Dir: graph.In})
-		s.buf = head
-		if bytes.Compare(k, head) < 0 {
-			ok = s.Iter.SeekGE(head)
-			k = nil
-			if ok {
-				k = s.Iter.Key()
-			}
-		}
-
-		s.HasInEdges = bytes.HasPrefix(k, head)
-		return true
+func (s *VertexScanner) findVertex() bool {
+	vertex, ok := MoveToVertex(s.Iter, []graph.VertexType{s.Type.To})
+	if !ok {
+		return false
 	}
 
-	return false
+	s.Vertex = vertex
+	s.buf = AppendHeadKey(s.buf[:0], graph.ListKey{Vertex: vertex, Type: s.Type.ID, Dir: graph.In})
+	s.isPositioned = MoveForward(s.Iter, s.buf)
+	s.HasInEdges = s.isPositioned && bytes.HasPrefix(s.Iter.Key(), s.buf)
+	return true
+}
+
+// MoveForward moves a positioned iterator to the first key that is at least key, unless it is already beyond that. Most
+// vertices have few rows, so it tries a step first, which costs a fraction of a seek.
+func MoveForward(it kv.Iterator, key []byte) bool {
+	const steps = 2
+	for range steps {
+		if bytes.Compare(it.Key(), key) >= 0 {
+			return true
+		}
+		if !it.Next() {
+			return false
+		}
+	}
+	return bytes.Compare(it.Key(), key) >= 0 || it.SeekGE(key)
+}
+
+// MoveToVertex moves a positioned iterator forward until it is at a row of a vertex of one of the given types, and
+// returns that vertex. types must be sorted, and must not be empty.
+func MoveToVertex(it kv.Iterator, types []graph.VertexType) (_ graph.Vertex, ok bool) {
+	for {
+		next := SkipToTypes(it.Key(), types)
+		if next == nil {
+			return VertexOfKey(it.Key())
+		}
+		if !it.SeekGE(next) {
+			return graph.Vertex{}, false
+		}
+	}
 }

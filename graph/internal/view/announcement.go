@@ -2,7 +2,6 @@ package view
 
 import (
 	"bytes"
-	"encoding/binary"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -27,20 +26,26 @@ func (v *View) NextAnnouncement(maxValues, maxScanned int) (s codec.Announcement
 	}
 	defer it.Close()
 
-	for at := s.From.ClampTo(v.Descriptor); ; maxScanned-- {
+	types := []graph.VertexType{s.Vertex}
+	at := s.From.ClampTo(v.Descriptor)
+	for ok := it.SeekGE(codec.UpperBound(at)); ok; ok = codec.MoveForward(it, codec.UpperBound(at)) {
 		if maxScanned == 0 || len(s.IDs) == maxValues {
 			s.To = at
 			return s, nil
 		}
+		maxScanned--
 
-		vertex, ok := seekVertexAfter(it, at, s.Vertex)
-		if !ok {
-			return s, it.Error()
+		vertex, found := codec.MoveToVertex(it, types)
+		if !found {
+			break
 		}
 		at = codec.PrefixOf(vertex)
 
 		ref := codec.CounterRowRef(&graph.CounterRef{Vertex: vertex, Metric: s.Metric})
-		hasValue, err := seekCounter(it, ref)
+		if !codec.MoveForward(it, ref.Row) {
+			break
+		}
+		hasValue, err := isAtCounter(it, ref)
 		if err != nil {
 			return s, err
 		}
@@ -48,28 +53,13 @@ func (v *View) NextAnnouncement(maxValues, maxScanned int) (s codec.Announcement
 			s.IDs = append(s.IDs, vertex.ID)
 		}
 	}
+	return s, it.Error()
 }
 
-// seekVertexAfter moves it to the first row of a vertex of type t that follows p.
-func seekVertexAfter(it kv.Iterator, p codec.VertexPrefix, t graph.VertexType) (graph.Vertex, bool) {
-	for ok := it.SeekGE(codec.UpperBound(p)); ok; {
-		slot := graph.Slot(binary.BigEndian.Uint16(it.Key()))
-		switch span := codec.VertexTypeSpan(slot, t); {
-		case span.Contains(it.Key()):
-			return codec.VertexOfKey(it.Key())
-		case bytes.Compare(it.Key(), span.Lower) < 0:
-			ok = it.SeekGE(span.Lower)
-		default:
-			ok = it.SeekGE(codec.VertexTypeSpan(slot+1, t).Lower)
-		}
-	}
-	return graph.Vertex{}, false
-}
-
-// seekCounter moves it to the row of a counter that does not expire, and reports whether the counter exists.
-func seekCounter(it kv.Iterator, ref counter.Ref) (bool, error) {
-	if !it.SeekGE(ref.Row) || !bytes.Equal(it.Key(), ref.Row) {
-		return false, it.Error()
+// isAtCounter reports whether the current row has the given counter, which must be one that does not expire.
+func isAtCounter(it kv.Iterator, ref counter.Ref) (bool, error) {
+	if !bytes.Equal(it.Key(), ref.Row) {
+		return false, nil
 	}
 
 	value, err := it.Value()
