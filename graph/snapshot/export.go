@@ -52,6 +52,11 @@ type ExportCursor struct {
 	Neighbor uint64 // last exported neighbor plus 1 if Row is an unfinished list, and 0 otherwise
 }
 
+// CursorAt returns the cursor that precedes the rows of a slot.
+func CursorAt(s graph.Slot) ExportCursor {
+	return ExportCursor{Row: binary.BigEndian.AppendUint16(nil, uint16(s))}
+}
+
 // Slot returns the slot that the export has reached.
 func (c ExportCursor) Slot() graph.Slot {
 	if len(c.Row) < 2 {

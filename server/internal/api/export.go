@@ -74,7 +74,7 @@ func (s *adminService) ExportCounters(
 		return err
 	}
 
-	q := snapshot.ExportQuery{Counters: true}
+	q := snapshot.ExportQuery{Counters: true, Owner: filter.vertex}
 	started := false
 	return s.export(stream, first, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
 		if !started && !filter.isEmpty() && enc.CheckVersion(first.Version) != nil {

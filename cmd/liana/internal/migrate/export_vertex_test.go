@@ -55,3 +55,29 @@ func TestExportVertex(t *testing.T) {
 		t.Errorf("exported %d edges of a list with several pages, want %d", got, edges)
 	}
 }
+
+// The periods of a vertex are stored apart from its other rows.
+func TestExportOfOneVertexHasItsPeriods(t *testing.T) {
+	t.Parallel()
+	n := clitest.StartNode(t, `
+vertices:
+  - {name: note, metrics: [{name: views, periods: {step: 1d, keep: 30d}}, {name: shares}]}
+`)
+	const notes = 12
+	for id := range notes {
+		n.Run(fmt.Sprintf("counter incr note:%d views", id))
+		n.Run(fmt.Sprintf("counter incr note:%d shares", id))
+	}
+
+	all := strings.Fields(n.Run("export counters"))
+	for id := range notes {
+		vertex := fmt.Sprintf("note:%d", id)
+		isOther := func(row string) bool { return !strings.HasPrefix(row, vertex+",") }
+		want := slices.DeleteFunc(slices.Clone(all), isOther)
+
+		got := strings.Fields(n.Run("export counters --vertex " + vertex))[1:]
+		if len(got) != 3 || !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want two totals and a period as in %q", vertex, got, want)
+		}
+	}
+}

@@ -22,6 +22,8 @@ const (
 
 // Export reads what q selects from a consistent snapshot of all shards. It passes each page to
 // emit along with the progress, from 0 to 1.
+//
+// If q has both Counters and an Owner, the pages have all counters in the slot of that vertex, and may have others.
 func (c *Coordinator) Export(
 	ctx context.Context, q snapshot.ExportQuery, emit func(part snapshot.ExportPage, done float64) error,
 ) error {
@@ -44,9 +46,13 @@ func (c *Coordinator) Export(
 		c.retain(context.WithoutCancel(ctx), state.GetBackup(), false)
 	}()
 
-	if q.Owner.Type != 0 {
+	switch {
+	case q.Owner.Type != 0 && q.Counters:
+		return c.exportCountersNear(ctx, state, q.Owner, emit)
+	case q.Owner.Type != 0:
 		return c.exportVertex(ctx, state, q, emit)
 	}
+
 	for _, s := range state.GetShards() {
 		if err := c.exportShard(ctx, state.GetBackup(), s, q, emit); err != nil {
 			return fmt.Errorf("shard %d: %w", s.GetId(), err)
@@ -55,25 +61,51 @@ func (c *Coordinator) Export(
 	return nil
 }
 
+func shardOf(state *toolsv1.BeginBackupResponse, v graph.Vertex) *toolsv1.BackupShard {
+	slot := uint32(graph.SlotOf(v))
+	i := slices.IndexFunc(state.GetShards(), func(s *toolsv1.BackupShard) bool {
+		return s.GetFirstSlot() <= slot && slot <= s.GetLastSlot()
+	})
+	return state.GetShards()[i]
+}
+
+// exportCountersNear reads the pages that cover the slot of v. The periods of a vertex are in its slot, but not among
+// its own rows. The progress is 0 until the last page.
+func (c *Coordinator) exportCountersNear(
+	ctx context.Context, state *toolsv1.BeginBackupResponse, v graph.Vertex,
+	emit func(snapshot.ExportPage, float64) error,
+) error {
+	slot := graph.SlotOf(v)
+	q := snapshot.ExportQuery{Counters: true}
+	for from := snapshot.CursorAt(slot); ; {
+		page, err := c.readPage(ctx, state.GetBackup(), shardOf(state, v), q, from)
+		if err != nil {
+			return err
+		}
+
+		if page.Done || page.Next.Slot() > slot {
+			return emit(page, 1)
+		}
+		if err := emit(page, 0); err != nil {
+			return err
+		}
+		from = page.Next
+	}
+}
+
 // exportVertex reads the lists of q.Owner, and the hidden incoming edges from the shards of their sources. Its
 // progress is 0 until the last page.
 func (c *Coordinator) exportVertex(
 	ctx context.Context, state *toolsv1.BeginBackupResponse, q snapshot.ExportQuery,
 	emit func(snapshot.ExportPage, float64) error,
 ) error {
-	shardOf := func(v graph.Vertex) *toolsv1.BackupShard {
-		slot := uint32(graph.SlotOf(v))
-		i := slices.IndexFunc(state.GetShards(), func(s *toolsv1.BackupShard) bool {
-			return s.GetFirstSlot() <= slot && slot <= s.GetLastSlot()
-		})
-		return state.GetShards()[i]
-	}
 	emitPart := func(page snapshot.ExportPage, _ float64) error { return emit(page, 0) }
 
-	err := c.exportShard(ctx, state.GetBackup(), shardOf(q.Owner), q, func(page snapshot.ExportPage, _ float64) error {
+	home := shardOf(state, q.Owner)
+	err := c.exportShard(ctx, state.GetBackup(), home, q, func(page snapshot.ExportPage, _ float64) error {
 		byShard := map[*toolsv1.BackupShard][]snapshot.Stub{}
 		for _, stub := range page.Stubs {
-			s := shardOf(stub.Src)
+			s := shardOf(state, stub.Src)
 			byShard[s] = append(byShard[s], stub)
 		}
 
@@ -97,22 +129,9 @@ func (c *Coordinator) exportShard(
 	ctx context.Context, backupID uint64, s *toolsv1.BackupShard, q snapshot.ExportQuery,
 	emit func(snapshot.ExportPage, float64) error,
 ) error {
-	source, err := c.cluster.BackupSource(s.GetNode())
-	if err != nil {
-		return err
-	}
-
 	for part := (snapshot.ExportPage{}); !part.Done; {
-		from := part.Next
-		for attempt := 1; ; attempt++ {
-			part, err = source.ReadExport(ctx, snapshot.ID{Backup: backupID, Shard: s.GetId()}, q, from)
-			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil ||
-				errors.Is(err, graph.ErrSnapshotExpired) {
-				break
-			}
-			_ = wait.Sleep(ctx, exportRetryDelay)
-		}
-		if err != nil {
+		var err error
+		if part, err = c.readPage(ctx, backupID, s, q, part.Next); err != nil {
 			return err
 		}
 
@@ -125,4 +144,22 @@ func (c *Coordinator) exportShard(
 		}
 	}
 	return nil
+}
+
+// readPage reads one page of a shard's snapshot, and retries if that fails.
+func (c *Coordinator) readPage(
+	ctx context.Context, backupID uint64, s *toolsv1.BackupShard, q snapshot.ExportQuery, from snapshot.ExportCursor,
+) (snapshot.ExportPage, error) {
+	source, err := c.cluster.BackupSource(s.GetNode())
+	if err != nil {
+		return snapshot.ExportPage{}, err
+	}
+
+	for attempt := 1; ; attempt++ {
+		page, err := source.ReadExport(ctx, snapshot.ID{Backup: backupID, Shard: s.GetId()}, q, from)
+		if err == nil || attempt == maxExportAttempts || ctx.Err() != nil || errors.Is(err, graph.ErrSnapshotExpired) {
+			return page, err
+		}
+		_ = wait.Sleep(ctx, exportRetryDelay)
+	}
 }
