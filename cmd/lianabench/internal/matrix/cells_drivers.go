@@ -21,6 +21,10 @@ func (b *Bench) driverCells() (cells []cell) {
 			b.driverCell(target.Python, l, warmupTurns),
 			b.driverCell(target.TypeScript, l, 10),
 			b.driverCell(target.Java, l, 25))
+
+		if !l.relation.uuids {
+			cells = append(cells, b.driverCell(target.PythonAsyncio, l, warmupTurns))
+		}
 	}
 	return cells
 }

@@ -17,7 +17,7 @@ func tinyMatrix(t *testing.T, args ...string) []string {
 }
 
 func TestMatrixAgreesInEveryCell(t *testing.T) {
-	r := runCommand(t, tinyMatrix(t, "--skip", "/(python|java|typescript)/")...)
+	r := runCommand(t, tinyMatrix(t, "--skip", "/(python|java|typescript)")...)
 
 	var interfaces []string
 	for i, row := range r.Matrix {

@@ -14,9 +14,10 @@ import (
 
 // These are the languages of a ListDriver.
 const (
-	Java       = "Java"
-	Python     = "Python"
-	TypeScript = "TypeScript"
+	Java          = "Java"
+	Python        = "Python"
+	PythonAsyncio = "Python asyncio"
+	TypeScript    = "TypeScript"
 )
 
 // A ListDriver is a program of the directory cmd/lianabench/drivers. It reads incoming lists with a language's client
@@ -38,7 +39,7 @@ type ListDriver struct {
 // StartListDriver starts the driver that is installed beside the node's lianad, so its client is of the same build. The
 // caller must close it.
 func StartListDriver(ctx context.Context, language string, node LianaNode, postgres Postgres) (*ListDriver, error) {
-	args, err := listDriverArgs(language, filepath.Join(filepath.Dir(node.opts.Binary), strings.ToLower(language)))
+	args, err := listDriverArgs(language, filepath.Dir(node.opts.Binary))
 	if err != nil {
 		return nil, fmt.Errorf("the %s driver is missing (run make -C cmd/lianabench build-drivers): %w", language, err)
 	}
@@ -52,8 +53,14 @@ func StartListDriver(ctx context.Context, language string, node LianaNode, postg
 	return &ListDriver{pipedProcess: p, language: language, answers: bufio.NewReader(p.out)}, nil
 }
 
-// listDriverArgs returns the command line of the driver in dir.
-func listDriverArgs(language, dir string) ([]string, error) {
+// listDriverArgs returns the command line of a driver that is installed in a subdirectory of bin.
+func listDriverArgs(language, bin string) ([]string, error) {
+	if language == PythonAsyncio {
+		args, err := listDriverArgs(Python, bin)
+		return append(args, "--asyncio"), err
+	}
+
+	dir := filepath.Join(bin, strings.ToLower(language))
 	if language == Java {
 		classPath, err := javaClassPath(dir)
 		if err != nil {
