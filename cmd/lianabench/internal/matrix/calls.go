@@ -129,8 +129,13 @@ func (e jsonEdge) whole() string { return row(e.Src.ID, e.Dst.ID, e.Time) }
 
 // later returns an answer that runs a statement, to see what a call has written.
 func (b *Bench) later(ctx context.Context, statement string, args ...any) answer {
+	return afterward(func() (answer, error) { return query(ctx, b.postgres.Pool(), statement, args...) })
+}
+
+// afterward returns an answer that leaves a read to the check, so that the read is not timed.
+func afterward(read func() (answer, error)) answer {
 	return func() ([]string, error) {
-		rows, err := query(ctx, b.postgres.Pool(), statement, args...)
+		rows, err := read()
 		if err != nil {
 			return nil, err
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
 // psqlTime is the layout of a time in the output of psql.
@@ -58,15 +59,19 @@ func (b *Bench) exportCell(feature string, r *relation, format string, parse par
 	return cell{
 		feature: feature, via: "CLI", size: counted(len(r.edges), "edges"), cost: b.commandCPU(),
 		command: true, unordered: true,
-		liana: func(ctx context.Context, _ int) (answer, error) {
-			cmd := b.liana.Command(ctx, "export", "edges", "--edge-type", r.edgeType, "--file-format", format)
-			return b.runCommand(parse, cmd)
-		},
-		peer: func(ctx context.Context, _ int) (answer, error) {
-			cmd := b.postgres.Psql(ctx, "COPY "+r.table()+" TO STDOUT (FORMAT csv)")
-			return b.runPostgresCommand(parsePsql(","), cmd)
-		},
+		liana: func(ctx context.Context, _ int) (answer, error) { return b.export(ctx, b.liana, r, format, parse) },
+		peer:  func(ctx context.Context, _ int) (answer, error) { return b.exportTable(ctx, r) },
 	}
+}
+
+func (b *Bench) export(
+	ctx context.Context, node target.LianaNode, r *relation, format string, parse parser,
+) (answer, error) {
+	return b.runCommand(parse, node.Command(ctx, "export", "edges", "--edge-type", r.edgeType, "--file-format", format))
+}
+
+func (b *Bench) exportTable(ctx context.Context, r *relation) (answer, error) {
+	return b.runPostgresCommand(parsePsql(","), b.postgres.Psql(ctx, "COPY "+r.table()+" TO STDOUT (FORMAT csv)"))
 }
 
 // runCommand runs a command with its output in a file, and adds its usage to b.commands.

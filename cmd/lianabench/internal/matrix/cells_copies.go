@@ -60,6 +60,17 @@ func (b *Bench) startNode(
 	return nil
 }
 
+// startIdleNode starts a node with the schema, without data, and with further settings in YAML.
+func (b *Bench) startIdleNode(ctx context.Context, name, settings string) error {
+	err := b.startNode(ctx, name, func(ctx context.Context, name, dir string) (target.Server, error) {
+		return b.liana.StartNew(ctx, name, dir, settings)
+	})
+	if err != nil {
+		return err
+	}
+	return awaitIdle(ctx, b.newestNode())
+}
+
 func (b *Bench) newestNode() target.LianaNode {
 	return target.AsLianaNode(b.otherNodes[len(b.otherNodes)-1].Server)
 }

@@ -98,7 +98,7 @@ func (r *removal) prepareLiana(ctx context.Context, input int) error {
 			e.ExpireAt = expireAt
 			mutations[i] = client.Mutation{Op: client.Upsert, Edge: e}
 		}
-		return r.mutate(ctx, mutations)
+		return mutate(ctx, r.liana, mutations)
 	}
 
 	if err := subscribe(r.loyal(input), r.account(2*input+1), time.Time{}); err != nil {

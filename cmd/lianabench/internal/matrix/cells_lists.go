@@ -16,14 +16,9 @@ type listRead struct {
 
 // cell returns a cell without Liana's call.
 func (l listRead) cell(b *Bench, feature, via string, cost cost) cell {
-	unit := "integers"
-	if l.relation.uuids {
-		unit = "UUIDs"
-	}
-
 	return cell{
-		feature: feature, via: via, size: counted(l.size, unit), cost: cost, alone: l.size == largePage,
-		peer: b.sql(l.statement(), keysOf(l.vertices)),
+		feature: feature, via: via, size: counted(l.size, l.relation.idUnit()), cost: cost,
+		alone: l.size == largePage, peer: b.sql(l.statement(), keysOf(l.vertices)),
 	}
 }
 

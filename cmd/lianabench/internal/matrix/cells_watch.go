@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/lianadb/liana/clients/go/client"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
 // A backlog is a series of new favorites, in Liana's change log and in a Redis stream. Each call reads all of it.
@@ -58,13 +59,13 @@ func (l *backlog) write(ctx context.Context) error {
 	if err := sendAll(ctx, l.redisRESP, commands); err != nil {
 		return err
 	}
-	return l.mutate(ctx, mutations)
+	return mutate(ctx, l.liana, mutations)
 }
 
 // mutate applies any number of mutations.
-func (b *Bench) mutate(ctx context.Context, mutations []client.Mutation) error {
+func mutate(ctx context.Context, node target.LianaNode, mutations []client.Mutation) error {
 	for batch := range slices.Chunk(mutations, loadBatch) {
-		if _, err := b.liana.Client().MutateEdges(ctx, batch); err != nil {
+		if _, err := node.Client().MutateEdges(ctx, batch); err != nil {
 			return err
 		}
 	}
@@ -110,19 +111,31 @@ func (l *backlog) watchJSON(ctx context.Context, _ int) (answer, error) {
 }
 
 func (l *backlog) readStream(ctx context.Context, _ int) (answer, error) {
-	var pages [][]rueidis.XRangeEntry
-	for start := "-"; ; {
-		command := l.redisRESP.B().Xrange().Key(l.stream).Start(start).End("+").Count(largePage).Build()
-		page, err := l.redisRESP.Do(ctx, command).AsXRange()
-		pages = append(pages, page)
+	return l.readStreams(ctx, l.stream)
+}
 
-		if err != nil || len(page) < largePage {
-			return eachOfPages(pages, func(e rueidis.XRangeEntry) string {
-				return row(e.FieldValues["src"], e.FieldValues["dst"], e.FieldValues["time"])
-			}), err
+// readStreams reads all edges in some streams of Redis.
+func (b *Bench) readStreams(ctx context.Context, streams ...string) (answer, error) {
+	var pages [][]rueidis.XRangeEntry
+	for _, stream := range streams {
+		for start := "-"; ; {
+			command := b.redisRESP.B().Xrange().Key(stream).Start(start).End("+").Count(largePage).Build()
+			page, err := b.redisRESP.Do(ctx, command).AsXRange()
+			if err != nil {
+				return nil, err
+			}
+
+			pages = append(pages, page)
+			if len(page) < largePage {
+				break
+			}
+			start = "(" + page[len(page)-1].ID
 		}
-		start = "(" + page[len(page)-1].ID
 	}
+
+	return eachOfPages(pages, func(e rueidis.XRangeEntry) string {
+		return row(e.FieldValues["src"], e.FieldValues["dst"], e.FieldValues["time"])
+	}), nil
 }
 
 // eachOfPages is like each, and also leaves the joining of the pages to the check.

@@ -78,11 +78,15 @@ func (b *Bench) addEdgeJSON(ctx context.Context, edges []client.Edge) error {
 }
 
 func (b *Bench) addEdges(ctx context.Context, edges []client.Edge) error {
+	return mutate(ctx, b.liana, additions(edges))
+}
+
+func additions(edges []client.Edge) []client.Mutation {
 	mutations := make([]client.Mutation, len(edges))
 	for i, e := range edges {
 		mutations[i] = client.Mutation{Op: client.Add, Edge: e}
 	}
-	return b.mutate(ctx, mutations)
+	return mutations
 }
 
 // incrementCell counts a share of a note. The answer is the new value.

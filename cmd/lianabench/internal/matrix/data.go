@@ -67,6 +67,14 @@ func (r *relation) idType() string {
 	return "bigint"
 }
 
+// idUnit names the kind of IDs in the size of a cell.
+func (r *relation) idUnit() string {
+	if r.uuids {
+		return "UUIDs"
+	}
+	return "integers"
+}
+
 type dailyViews struct {
 	note  int64
 	day   time.Time

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"runtime"
 	"slices"
 	"strconv"
@@ -22,7 +23,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// schema is Liana's schema. Its argument holds the metrics of a user. Only cells write favorites and subscriptions.
+// schema is Liana's schema. Its argument holds the metrics of a user. Only cells write the edge types from
+// favorite on.
 const schema = `
 vertices:
   - {name: user, metrics: [%s]}
@@ -38,6 +40,8 @@ edges:
   - {name: uuid_like, from: member, to: post}
   - {name: favorite, from: user, to: note}
   - {name: subscription, from: user, to: user, labels: one}
+  - {name: imported_like, from: user, to: note}
+  - {name: imported_uuid_like, from: member, to: post}
 rankings:
   - {name: most_liked, count: liked_by}
 `
@@ -141,15 +145,20 @@ func (r *relation) csv() (*bytes.Buffer, error) {
 	return &text, err
 }
 
+// importCommand returns a command that imports the result of csv from a file, or from its input if path is "-".
+func (r *relation) importCommand(ctx context.Context, node target.LianaNode, path, mode string) *exec.Cmd {
+	columns := "src,dst,time"
+	if r.label != nil {
+		columns += ",label"
+	}
+
+	return node.Command(ctx, "import", "edges", path, "--edge-type", r.edgeType, "--from", r.from, "--to", r.to,
+		"--columns", columns, "--mode", mode, "--yes", "--timeout", "10m")
+}
+
 func (b *Bench) loadLiana(ctx context.Context) (err error) {
 	for _, r := range b.data.relations() {
-		columns := "src,dst,time"
-		if r.label != nil {
-			columns += ",label"
-		}
-
-		cmd := b.liana.Command(ctx, "import", "edges", "-", "--edge-type", r.edgeType, "--from", r.from, "--to", r.to,
-			"--columns", columns, "--mode", "bulk", "--yes", "--timeout", "10m")
+		cmd := r.importCommand(ctx, b.liana, "-", "bulk")
 		if cmd.Stdin, err = r.csv(); err != nil {
 			return err
 		}
@@ -256,12 +265,20 @@ func (b *Bench) fillTables(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-func copyEdges(ctx context.Context, conn *pgx.Conn, r *relation) error {
+// createStatement creates the table without its indexes.
+func (r *relation) createStatement() string {
 	columns := fmt.Sprintf("src %[1]s NOT NULL, dst %[1]s NOT NULL, created_at timestamptz NOT NULL", r.idType())
 	if r.label != nil {
 		columns += ", label text NOT NULL"
 	}
-	if _, err := conn.Exec(ctx, fmt.Sprintf("CREATE TABLE %s (%s)", r.table(), columns)); err != nil {
+	return fmt.Sprintf("CREATE TABLE %s (%s);", r.table(), columns)
+}
+
+// copyStatement fills the table with the result of csv.
+func (r *relation) copyStatement() string { return "COPY " + r.table() + " FROM STDIN (FORMAT csv);" }
+
+func copyEdges(ctx context.Context, conn *pgx.Conn, r *relation) error {
+	if _, err := conn.Exec(ctx, r.createStatement()); err != nil {
 		return err
 	}
 
@@ -269,7 +286,7 @@ func copyEdges(ctx context.Context, conn *pgx.Conn, r *relation) error {
 	if err != nil {
 		return err
 	}
-	_, err = conn.PgConn().CopyFrom(ctx, csv, "COPY "+r.table()+" FROM STDIN (FORMAT csv)")
+	_, err = conn.PgConn().CopyFrom(ctx, csv, r.copyStatement())
 	return err
 }
 

@@ -59,12 +59,12 @@ type Bench struct {
 func New(options Options) (*Bench, error) {
 	b := &Bench{options: options, data: newData(options)}
 
-	// First reads precede everything that could fill a cache. Writes are last, because the faster system gets more of
-	// them, after which the stores differ.
+	// First reads precede everything that could fill a cache. Writes follow all other uses of the loaded data,
+	// because the faster system gets more of them, after which the stores differ.
 	all := slices.Concat(
 		b.firstReadCells(), b.listCells(), b.driverCells(), b.setCells(), b.feedCells(), b.countCells(),
 		b.redisReadCells(), b.commandCells(), b.copyCells(), b.watchCells(), b.jobCells(), b.writeCells(),
-		b.redisWriteCells(),
+		b.redisWriteCells(), b.importCells(), []cell{b.sinkCell()},
 	)
 
 	var names []string

@@ -175,6 +175,10 @@ func (t *trial) timeCall(ctx context.Context, s *side) (result answer, err error
 		start := time.Now()
 		result, err = s.call(ctx, input)
 		s.latency = time.Since(start)
+
+		if t.cell.procedure && t.cell.writes {
+			measure.WaitIdle(s.pids(), idleTimeout)
+		}
 		return 1, err
 	})
 	return result, err

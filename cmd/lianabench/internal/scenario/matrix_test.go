@@ -38,7 +38,7 @@ func TestMatrixAgreesInEveryCell(t *testing.T) {
 	}
 
 	slices.Sort(interfaces)
-	want := []string{"CLI", "Go", "JSON", "Redis protocol"}
+	want := []string{"CLI", "Go", "JSON", "Redis protocol", "Redis streams"}
 	if got := slices.Compact(interfaces); !slices.Equal(got, want) {
 		t.Errorf("got the interfaces %q, want %q", got, want)
 	}

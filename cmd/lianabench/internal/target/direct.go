@@ -3,7 +3,9 @@ package target
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -62,6 +64,32 @@ func (n LianaNode) StartMember(ctx context.Context, name, dir string) (Server, e
 	return n.startOther(ctx, name, dir, 0, "--join", n.peer)
 }
 
+// StartNew starts another cluster of one node, with the same options and schema. Its configuration file also has the
+// YAML sections in settings, which that of n must lack.
+func (n LianaNode) StartNew(ctx context.Context, name, dir, settings string) (Server, error) {
+	// A node reads only the last configuration file.
+	var config []byte
+	for i, arg := range n.opts.Args {
+		if arg != "--config" {
+			continue
+		}
+
+		var err error
+		if config, err = os.ReadFile(n.opts.Args[i+1]); err != nil {
+			return nil, err
+		}
+	}
+
+	path := filepath.Join(dir, "liana.yaml")
+	if err := os.WriteFile(path, fmt.Appendf(config, "\n%s\n", settings), 0o600); err != nil {
+		return nil, err
+	}
+
+	other := &lianaServer{name: name, dir: dir, opts: n.opts}
+	other.opts.Args = slices.Concat(n.opts.Args, []string{"--config", path})
+	return other, other.Restart(ctx)
+}
+
 func (n LianaNode) startOther(ctx context.Context, name, dir string, shards int, args ...string) (Server, error) {
 	other := &lianaServer{name: name, dir: dir, opts: n.opts}
 	other.opts.Shards = shards
@@ -100,10 +128,13 @@ func DialRedis(s Server) (rueidis.Client, error) {
 		options.TLSConfig = node.opts.tls
 		options.Password = node.opts.apiKey
 	} else {
-		options.InitAddress = []string{s.(*redisServer).addr}
+		options.InitAddress = []string{RedisAddr(s)}
 	}
 	return rueidis.NewClient(options)
 }
+
+// RedisAddr returns the address of a Redis system.
+func RedisAddr(s Server) string { return s.(*redisServer).addr }
 
 // Postgres gives a benchmark the interfaces of PostgreSQL, for the calls that a Session does not have.
 type Postgres struct{ *postgresServer }
