@@ -47,9 +47,15 @@ func (b *Bench) listCommandCell(feature string, notes group, size int, format st
 				"--limit", strconv.Itoa(size), "--output-format", format))
 		},
 		peer: func(ctx context.Context, i int) (answer, error) {
-			return b.runPostgresCommand(parsePsql("|"), b.postgres.Psql(ctx, fmt.Sprintf(
+			statement := fmt.Sprintf(
 				"SELECT src, dst, created_at FROM like_edges WHERE dst = %d ORDER BY created_at DESC LIMIT %d",
-				notes.key(i), size)))
+				notes.key(i), size)
+			if format == "table" {
+				return b.runPostgresCommand(parsePsql("|"), b.postgres.Psql(ctx, statement))
+			}
+
+			// Only a table needs psql to align the columns.
+			return b.copyOut(ctx, "("+statement+")")
 		},
 	}
 }
@@ -60,7 +66,7 @@ func (b *Bench) exportCell(feature string, r *relation, format string, parse par
 		feature: feature, via: "CLI", size: counted(len(r.edges), "edges"), cost: b.commandCPU(),
 		command: true, unordered: true,
 		liana: func(ctx context.Context, _ int) (answer, error) { return b.export(ctx, b.liana, r, format, parse) },
-		peer:  func(ctx context.Context, _ int) (answer, error) { return b.exportTable(ctx, r) },
+		peer:  func(ctx context.Context, _ int) (answer, error) { return b.copyOut(ctx, r.table()) },
 	}
 }
 
@@ -70,8 +76,9 @@ func (b *Bench) export(
 	return b.runCommand(parse, node.Command(ctx, "export", "edges", "--edge-type", r.edgeType, "--file-format", format))
 }
 
-func (b *Bench) exportTable(ctx context.Context, r *relation) (answer, error) {
-	return b.runPostgresCommand(parsePsql(","), b.postgres.Psql(ctx, "COPY "+r.table()+" TO STDOUT (FORMAT csv)"))
+// copyOut prints a table of edges, or a query in parentheses, as CSV.
+func (b *Bench) copyOut(ctx context.Context, source string) (answer, error) {
+	return b.runPostgresCommand(parsePsql(","), b.postgres.Psql(ctx, "COPY "+source+" TO STDOUT (FORMAT csv)"))
 }
 
 // runCommand runs a command with its output in a file, and adds its usage to b.commands.

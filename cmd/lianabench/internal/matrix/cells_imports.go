@@ -89,5 +89,5 @@ func (f *fileImport) copy(ctx context.Context, _ int) (answer, error) {
 	cmd := f.postgres.Psql(ctx, statements)
 	cmd.Stdin = file
 	_, err = f.runPostgresCommand(nil, cmd)
-	return afterward(func() (answer, error) { return f.exportTable(ctx, &f.relation) }), err
+	return afterward(func() (answer, error) { return f.copyOut(ctx, f.relation.table()) }), err
 }
