@@ -18,7 +18,7 @@ func (b *Bench) copyCells() []cell {
 	return []cell{
 		{
 			feature: "Restore of a verified backup", via: "CLI", size: size, cost: b.commandCPU(), procedure: true,
-			setup: b.backUp, prepareLiana: b.startEmptyNode, liana: b.restore, peer: b.baseBackups(1),
+			writes: true, setup: b.backUp, prepareLiana: b.startEmptyNode, liana: b.restore, peer: b.baseBackups(1),
 		},
 		{
 			feature: "Two new replicas", via: "Go", size: size, cost: elapsedTime, procedure: true,
