@@ -57,6 +57,8 @@ type cost struct {
 	clientCPU func() time.Duration
 	// elapsed selects the elapsed time instead of any CPU time.
 	elapsed bool
+	// reported, if set, returns a cost that the last call has measured itself. It replaces the other costs.
+	reported func() time.Duration
 }
 
 const withClient = "server and client CPU"

@@ -20,10 +20,14 @@ func (b *Bench) copyCells() []cell {
 			feature: "Restore of a verified backup", via: "CLI", size: size, cost: b.commandCPU(), procedure: true,
 			writes: true, setup: b.backUp, prepareLiana: b.startEmptyNode, liana: b.restore, peer: b.baseBackups(1),
 		},
-		{
-			feature: "Two new replicas", via: "Go", size: size, cost: elapsedTime, procedure: true,
-			setup: b.backUp, prepareLiana: b.startRestoredNode, liana: b.replicate, peer: b.baseBackups(2),
-		},
+		b.replicasCell(),
+	}
+}
+
+func (b *Bench) replicasCell() cell {
+	return cell{
+		feature: "Two new replicas", via: "Go", size: counted(b.data.edges(), "edges"), cost: elapsedTime,
+		procedure: true, setup: b.backUp, prepareLiana: b.startRestoredNode, liana: b.replicate, peer: b.baseBackups(2),
 	}
 }
 

@@ -1,6 +1,7 @@
 package matrix
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,11 +32,15 @@ func (b *Bench) jobCells() []cell {
 	expiry.expires = true
 
 	return []cell{
-		b.newRemoval().cell("Hide", (*removal).hide, "UPDATE subscription_edges SET hidden = true WHERE dst = %d"),
+		b.hideCell(),
 		b.newRemoval().cell("Clear", (*removal).clear, "DELETE FROM subscription_edges WHERE dst = %d"),
 		expiry.cell("Expire", (*removal).expire, expired),
 		b.backfillCell(),
 	}
+}
+
+func (b *Bench) hideCell() cell {
+	return b.newRemoval().cell("Hide", (*removal).hide, "UPDATE subscription_edges SET hidden = true WHERE dst = %d")
 }
 
 // A removal removes the subscribers of an account. Each input has a new account with new subscribers, some of whom
@@ -112,11 +117,11 @@ func (r *removal) prepareLiana(ctx context.Context, input int) error {
 	// The call must start when the edges expire. If writing them takes longer than expected, they get a later time.
 	for lead := time.Second; ; lead *= 2 {
 		expireAt := time.Now().Add(lead)
-		if err := subscribe(r.subscribers(input), r.account(2*input), expireAt); err != nil {
-			return err
-		}
-		if remaining := time.Until(expireAt); remaining > 0 {
-			return wait.Sleep(ctx, remaining)
+		err := subscribe(r.subscribers(input), r.account(2*input), expireAt)
+
+		// Once that time has passed, the server refuses the remaining edges.
+		if remaining := time.Until(expireAt); remaining > 0 || lead > idleTimeout {
+			return cmp.Or(err, wait.Sleep(ctx, remaining))
 		}
 	}
 }

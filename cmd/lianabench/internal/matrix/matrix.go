@@ -64,7 +64,7 @@ func New(options Options) (*Bench, error) {
 	all := slices.Concat(
 		b.firstReadCells(), b.listCells(), b.driverCells(), b.setCells(), b.feedCells(), b.countCells(),
 		b.redisReadCells(), b.commandCells(), b.copyCells(), b.watchCells(), b.jobCells(), b.writeCells(),
-		b.redisWriteCells(), b.importCells(), []cell{b.sinkCell()},
+		b.redisWriteCells(), b.besideCells(), b.importCells(), []cell{b.sinkCell()},
 	)
 
 	var names []string

@@ -286,7 +286,10 @@ func (t *trial) time(s *side, work func() (int64, error)) error {
 
 	spent := time.Since(start)
 	t.spent += spent
-	if !t.cell.cost.elapsed {
+	switch {
+	case t.cell.cost.reported != nil:
+		spent = t.cell.cost.reported()
+	case !t.cell.cost.elapsed:
 		spent = clientCPU() - client
 		spent += measure.UsageOf(s.pids()...).CPU - server
 	}
