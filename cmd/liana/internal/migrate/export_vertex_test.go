@@ -62,6 +62,8 @@ func TestExportOfOneVertexHasItsPeriods(t *testing.T) {
 	n := clitest.StartNode(t, `
 vertices:
   - {name: note, metrics: [{name: views, periods: {step: 1d, keep: 30d}}, {name: shares}]}
+edges:
+  - {name: quote, from: note, to: note}
 `)
 	const notes = 12
 	for id := range notes {
