@@ -15,18 +15,18 @@ edges: [{name: like, from: user, to: note}, {name: follow, from: user, to: user}
 
 func TestImportKeepsDeletedVerticesErased(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []string{"online", "bulk"} {
+	for _, mode := range []string{"online", "bulk", "bulk --batch-size 1"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			n := clitest.StartNode(t, erasureSchema)
 			n.Run("vertex delete user:ann note:2 --yes --wait")
 
-			// The last row is from after the user has signed up again.
+			// The second row is from after the user has signed up again.
 			file := clitest.WriteTempFile(t, fmt.Sprintf(`src,type,dst,time
 user:bob,like,note:1,2024-01-01T00:00:00Z
+user:ann,like,note:3,%s
 user:ann,like,note:1,2024-01-01T00:00:00Z
 user:bob,like,note:2,2024-01-01T00:00:00Z
-user:ann,like,note:3,%s
 `, time.Now().Add(time.Minute).UTC().Format(time.RFC3339)))
 			command := "import edges " + file + " --yes --no-resume --mode "
 

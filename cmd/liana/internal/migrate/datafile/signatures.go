@@ -37,9 +37,8 @@ var (
 	matrixMarketStart = regexp.MustCompile(`^%%?MatrixMarket.*\n(%.*\n)*\s*\d+[ \t]+\d+[ \t]+\d`)
 	binaryStart       = regexp.MustCompile(`^[^\n"]*\x00`)
 
-	// sqlStatement matches a line that starts a statement of a dump. It may be any line, because each tool puts other
-	// comments and warnings before the first statement.
-	sqlStatement = regexp.MustCompile(`(?mi)^[ \t]*(` +
+	// sqlStatement matches text that starts with a statement of a dump.
+	sqlStatement = regexp.MustCompile(`(?i)^[ \t]*(` +
 		`(INSERT|REPLACE)( +IGNORE)? +INTO +\S+\s*(\(|VALUES)|CREATE +TABLE +[^(\n]+\s*\(|COPY .* FROM stdin|` +
 		`(CREATE +DATABASE|DROP +TABLE|SET +\w+ ?=|PRAGMA +\w+=).*;)`)
 )
@@ -50,7 +49,15 @@ func isSQLDump(head []byte) bool {
 	if bytes.Contains(bytes.TrimSpace(firstLine), []byte("\t")) {
 		head = firstLine
 	}
-	return sqlStatement.Match(quotedText.ReplaceAll(head, []byte("x")))
+
+	// Any line may start the first statement, because each tool puts other comments and warnings before it. An
+	// unanchored expression would take many times as long as this loop.
+	for rest := quotedText.ReplaceAll(head, []byte("x")); len(rest) > 0; _, rest, _ = bytes.Cut(rest, []byte("\n")) {
+		if sqlStatement.Match(rest) {
+			return true
+		}
+	}
+	return false
 }
 
 // checkTextFormat returns an error if the decoded start of a file could be mistaken for rows.

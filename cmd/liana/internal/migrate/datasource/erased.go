@@ -16,7 +16,11 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// maxRememberedVertices limits the memory of an ErasureCheck to some tens of megabytes.
+const maxRememberedVertices = 1 << 20
+
 // An ErasureCheck finds the rows that would bring back the data of a deleted vertex. Add the rows, and then call Run.
+// It can then take further rows.
 type ErasureCheck struct {
 	Schema *graph.Schema
 	// DefaultTime is Info.DefaultTime. A row with that time, or without one, may be of any age.
@@ -24,8 +28,12 @@ type ErasureCheck struct {
 	// Restoring limits the check to the edges that cannot be brought back, because their type still remembers the
 	// deletion and lets it win.
 	Restoring bool
+	// Frozen says that no vertex can be deleted between two calls of Run, so the answers of the cluster stay valid.
+	Frozen bool
 
-	mentions []mention
+	mentions  []mention
+	asked     map[graph.Vertex]struct{}
+	deletedAt map[graph.Vertex]int64 // of those vertices in asked that have been deleted
 }
 
 // A mention is a vertex that a row names.
@@ -68,9 +76,20 @@ func (c *ErasureCheck) AddCounter(row int, ref *lianav1.CounterRef) {
 
 // Run maps each row that is older than the deletion of one of its vertices to the name of that vertex.
 func (c *ErasureCheck) Run(ctx context.Context, t Target) (map[int]string, error) {
+	all := c.mentions
+	c.mentions = all[:0]
+	if c.asked == nil {
+		c.asked = map[graph.Vertex]struct{}{}
+		c.deletedAt = map[graph.Vertex]int64{}
+	}
+
 	erased := map[int]string{}
-	for mentions := range slices.Chunk(c.mentions, graph.MaxBatch) {
-		times, err := c.deletionTimes(ctx, t, mentions)
+	for mentions := range slices.Chunk(all, graph.MaxBatch) {
+		if !c.Frozen || len(c.asked) > maxRememberedVertices {
+			c.forget()
+		}
+
+		err := c.ask(ctx, t, mentions)
 		if status.Code(err) == codes.Unimplemented {
 			if c.Restoring {
 				return nil, nil
@@ -82,8 +101,12 @@ func (c *ErasureCheck) Run(ctx context.Context, t Target) (map[int]string, error
 			return nil, cli.Annotate(err, "looking for deleted vertices")
 		}
 
-		for i, m := range mentions {
-			if times[i] > m.since && m.time <= times[i] {
+		if len(c.deletedAt) == 0 {
+			continue
+		}
+		for _, m := range mentions {
+			v, ok := cli.InternalVertex(c.Schema, m.vertexType, m.id)
+			if at := c.deletedAt[v]; ok && at > m.since && m.time <= at {
 				erased[m.row] = cli.FormatVertex(&lianav1.Vertex{Type: m.vertexType, Id: m.id})
 			}
 		}
@@ -91,42 +114,43 @@ func (c *ErasureCheck) Run(ctx context.Context, t Target) (map[int]string, error
 	return erased, nil
 }
 
-// deletionTimes returns when the vertex of each mention was last deleted, or 0.
-func (c *ErasureCheck) deletionTimes(ctx context.Context, t Target, mentions []mention) ([]int64, error) {
+func (c *ErasureCheck) forget() {
+	clear(c.asked)
+	clear(c.deletedAt)
+}
+
+// ask adds the vertices of the mentions to c.asked, and their deletions to c.deletedAt.
+func (c *ErasureCheck) ask(ctx context.Context, t Target, mentions []mention) error {
 	vertices := new(toolsv1.InternalVertices)
-	numbers := make(map[graph.Vertex]int, len(mentions)) // the position in vertices, starting at 1
-	asked := make([]int, len(mentions))                  // the number of each mention's vertex
-	for i, m := range mentions {
+	for _, m := range mentions {
 		v, ok := cli.InternalVertex(c.Schema, m.vertexType, m.id)
 		if !ok || v.ID > graph.MaxID {
 			continue // The write reports the row.
 		}
 
-		if numbers[v] == 0 {
+		if _, isAsked := c.asked[v]; !isAsked {
+			c.asked[v] = struct{}{}
 			vertices.Types = append(vertices.Types, uint32(v.Type))
 			vertices.Ids = append(vertices.Ids, v.ID)
-			numbers[v] = len(vertices.Ids)
 		}
-		asked[i] = numbers[v]
 	}
-
-	times := make([]int64, len(mentions))
-	if len(numbers) == 0 {
-		return times, nil
+	if len(vertices.Ids) == 0 {
+		return nil
 	}
 
 	resp, err := t.Backup.GetDeletions(ctx, &toolsv1.GetDeletionsRequest{Vertices: vertices})
-	if err != nil {
-		return nil, err
+	if err == nil && len(resp.Times) != len(vertices.Ids) {
+		err = fmt.Errorf("the server returned %d times for %d vertices", len(resp.Times), len(vertices.Ids))
 	}
-	if len(resp.Times) != len(numbers) {
-		return nil, fmt.Errorf("the server returned %d times for %d vertices", len(resp.Times), len(numbers))
+	if err != nil {
+		c.forget()
+		return err
 	}
 
-	for i, number := range asked {
-		if number > 0 {
-			times[i] = resp.Times[number-1]
+	for i, at := range resp.Times {
+		if at != 0 {
+			c.deletedAt[graph.Vertex{Type: graph.VertexType(vertices.Types[i]), ID: vertices.Ids[i]}] = at
 		}
 	}
-	return times, nil
+	return nil
 }

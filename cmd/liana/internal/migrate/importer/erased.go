@@ -5,18 +5,15 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
-	"github.com/lianadb/liana/graph"
 )
 
 // unerasedBatches keeps an import from bringing back the data of deleted vertices. It asks the cluster about each
 // batch, so it also knows the deletions that happen during the import.
 type unerasedBatches struct {
-	source      load.BatchSource
-	target      datasource.Target
-	schema      *graph.Schema
-	defaultTime int64
-	skip        bool // skip such rows, instead of rejecting them
-	restore     bool // import such rows, and reject only those that would lose against the deletion
+	source load.BatchSource
+	target datasource.Target
+	check  *datasource.ErasureCheck
+	skip   bool // skip such rows, instead of rejecting them
 }
 
 func (u unerasedBatches) Next(ctx context.Context) (*load.Batch, error) {
@@ -26,15 +23,14 @@ func (u unerasedBatches) Next(ctx context.Context) (*load.Batch, error) {
 	}
 
 	edges := len(b.Mutations)
-	check := datasource.ErasureCheck{Schema: u.schema, DefaultTime: u.defaultTime, Restoring: u.restore}
 	for i, m := range b.Mutations {
-		check.AddEdge(i, m)
+		u.check.AddEdge(i, m)
 	}
 	for i, c := range b.Counters {
-		check.AddCounter(edges+i, c.Ref)
+		u.check.AddCounter(edges+i, c.Ref)
 	}
 
-	erased, err := check.Run(ctx, u.target)
+	erased, err := u.check.Run(ctx, u.target)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +69,7 @@ func (u unerasedBatches) omit(b *load.Batch, row load.RejectedRow, vertex string
 	}
 
 	remedy := "add --keep-erased to omit the rows of deleted vertices, or --restore-erased to import them"
-	if u.restore {
+	if u.check.Restoring {
 		remedy = "the type has conflicts, so give the row a later time, or import it after that window has passed"
 	}
 	row.Reason = vertex + " was deleted; " + remedy

@@ -196,14 +196,12 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		batchRows:    batchRows,
 		throttle:     load.NewThrottle(opts.Rate),
 	}
-	batches = unerasedBatches{
-		source:      batches,
-		target:      r.target,
-		schema:      r.schema,
-		defaultTime: r.source.DefaultTime,
-		skip:        opts.KeepErased,
-		restore:     opts.RestoreErased,
+	erasures := &datasource.ErasureCheck{
+		Schema:      r.schema,
+		DefaultTime: r.source.DefaultTime,
+		Restoring:   opts.RestoreErased,
 	}
+	batches = unerasedBatches{source: batches, target: r.target, check: erasures, skip: opts.KeepErased}
 
 	session, err := r.beginBulk(ctx, bulkType, opts)
 	if err != nil {
@@ -211,6 +209,7 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		return err
 	}
 	if session != nil {
+		erasures.Frozen = true // The cluster refuses to delete the vertices that a bulk load may connect.
 		return r.loadBulk(ctx, session, batches, opts.Mode != "bulk")
 	}
 
