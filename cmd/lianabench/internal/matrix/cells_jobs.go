@@ -95,6 +95,12 @@ func (r *removal) sample(input int) []int64 { return r.subscribers(input)[:sampl
 // loyal returns the sampled subscribers who have a second subscription.
 func (r *removal) loyal(input int) []int64 { return r.sample(input)[:sampledVertices/2] }
 
+// quietTime separates the writes that prepare a job from its start. A node expects further writes for a multiple of the
+// gap between the last ones, and keeps its jobs slow meanwhile.
+func (r *removal) quietTime() time.Duration {
+	return time.Duration(min(r.options.Scale, 1) * float64(3*time.Second))
+}
+
 func (r *removal) prepareLiana(ctx context.Context, input int) error {
 	subscribe := func(subscribers []int64, account int64, expireAt time.Time) error {
 		mutations := make([]client.Mutation, len(subscribers))
@@ -110,17 +116,20 @@ func (r *removal) prepareLiana(ctx context.Context, input int) error {
 		return err
 	}
 	if !r.expires {
-		defer measure.WaitIdle(r.liana.PIDs(), idleTimeout)
-		return subscribe(r.subscribers(input), r.account(2*input), time.Time{})
+		if err := subscribe(r.subscribers(input), r.account(2*input), time.Time{}); err != nil {
+			return err
+		}
+		measure.WaitIdle(r.liana.PIDs(), idleTimeout)
+		return wait.Sleep(ctx, r.quietTime())
 	}
 
 	// The call must start when the edges expire. If writing them takes longer than expected, they get a later time.
 	for lead := time.Second; ; lead *= 2 {
-		expireAt := time.Now().Add(lead)
+		expireAt := time.Now().Add(lead + r.quietTime())
 		err := subscribe(r.subscribers(input), r.account(2*input), expireAt)
 
 		// Once that time has passed, the server refuses the remaining edges.
-		if remaining := time.Until(expireAt); remaining > 0 || lead > idleTimeout {
+		if remaining := time.Until(expireAt); remaining > r.quietTime() || lead > idleTimeout {
 			return cmp.Or(err, wait.Sleep(ctx, remaining))
 		}
 	}
