@@ -15,7 +15,7 @@ edges: [{name: like, from: user, to: note}, {name: follow, from: user, to: user}
 
 func TestImportKeepsDeletedVerticesErased(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []string{"online", "bulk", "bulk --batch-size 1"} {
+	for _, mode := range []string{"online", "bulk", "bulk --batch 1"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			n := clitest.StartNode(t, erasureSchema)
