@@ -16,7 +16,6 @@ import matplotlib.style
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.patches import Patch
-from matplotlib.ticker import EngFormatter
 
 STYLE = {
     "axes.grid": True,
@@ -42,52 +41,8 @@ MIXES = {"app": "Like service", "example": "Spring example", "write": "Likes"}
 STORES = {"small": "240,000 likes", "medium": "3.6 million likes", "beyond-memory": "data beyond memory"}
 
 
-def plot_spreads(axes, spreads, label):
-    """Draws a line through medians, with bars for their ranges. The keys of spreads are the x values."""
-    medians = [s["median"] for s in spreads.values()]
-    below = [s["median"] - s["min"] for s in spreads.values()]
-    above = [s["max"] - s["median"] for s in spreads.values()]
-    axes.errorbar(list(spreads), medians, yerr=[below, above], label=label, marker="o", capsize=3, elinewidth=1)
-
-
-def by_size(results, name):
-    """Returns the results with the given name, keyed by the number of likes that replaces its "{}"."""
-    found = {}
-    for result in results:
-        match = re.fullmatch(name.format("([0-9,]+)"), result["name"])
-        if match:
-            found[int(match[1].replace(",", ""))] = result
-    if not found:
-        sys.exit(f"plots.py: the report has no result named {name!r}")
-    return found
-
-
 def start_at_zero(axes):
     axes.set_ylim(0, 1.1 * axes.get_ylim()[1])
-
-
-def draw_capacity(report):
-    figure = Figure(figsize=(9, 3.2))
-    cpu, blocks, disk = figure.subplots(1, 3)
-    cpu.set_title("Server CPU per call (µs)")
-    blocks.set_title("Pebble blocks per call")
-    for name, label in [("feed pages on {} likes", "Feed page"), ("write on {} likes", "Like")]:
-        cells = {size: load["cells"][0] for size, load in by_size(report["loads"], name).items()}
-        plot_spreads(cpu, {size: cell["server_cpu_us"] for size, cell in cells.items()}, label)
-        blocks.plot(list(cells), [cell["events_per_call"]["blocks"] for cell in cells.values()], marker="o")
-    cpu.legend()
-
-    disk.set_title("Disk bytes per like, with logs")
-    usage = by_size(report["metrics"], "liana, {} likes: data directory after the load")
-    disk.plot(list(usage), [metric["value"]["median"] for metric in usage.values()], marker="o", color="0.3")
-
-    for axes in figure.axes:
-        axes.set(xscale="log", xlabel="Likes stored (log scale)")
-        axes.set_xticks(list(usage))
-        axes.xaxis.set_major_formatter(EngFormatter(sep=""))
-        axes.minorticks_off()
-        start_at_zero(axes)
-    return figure
 
 
 def draw_scale_out(reports):
@@ -205,7 +160,6 @@ def draw_main(report):
 
 
 PLOTS = {
-    "capacity": draw_capacity,
     "main": draw_main,
     "scale-out": draw_scale_out,
     "soak": draw_soak,
