@@ -156,7 +156,8 @@ func (x *exporter) scansEdgeTypes() bool { return !x.q.Counters && x.q.Owner.Typ
 func (x *exporter) sourceTypes() (types []graph.VertexType) {
 	totals := x.snapshot.totals
 	for _, def := range x.snapshot.schema.EdgeTypes() {
-		hasEdges := totals.Has(def.ID, graph.Out) || x.q.WithHiddenEdges && totals.Has(def.ID, graph.HiddenOut)
+		hasHiddenEdges := x.q.WithHiddenEdges && totals.Has(def.ID, graph.HiddenOut)
+		hasEdges := hasHiddenEdges || totals.Has(def.ID, graph.Out)
 		if hasEdges && x.selects(def.ID) {
 			types = append(types, def.From)
 		}

@@ -150,7 +150,8 @@ func (c *reconciler) awaitSweep(ctx context.Context, until time.Time) error {
 			return err
 		}
 
-		if !time.Now().Before(until) || c.timeUntilEdgesExpire() <= 0 && !c.callers.AreWaiting() {
+		maySweepEarly := c.timeUntilEdgesExpire() <= 0 && !c.callers.AreWaiting()
+		if maySweepEarly || !time.Now().Before(until) {
 			return nil
 		}
 	}

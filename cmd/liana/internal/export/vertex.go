@@ -42,7 +42,7 @@ func (r Reader) readVertex(
 		return r.readLists(ctx, requests, sink)
 	}
 	if !active {
-		policy = IncludeHidden
+		policy = OmitHidden // The server then passes the hidden edges of a vertex like its visible ones.
 	}
 
 	err = r.readSnapshot(ctx, edgeType, policy, sink)

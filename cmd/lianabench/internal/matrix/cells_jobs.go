@@ -1,7 +1,6 @@
 package matrix
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -129,9 +128,14 @@ func (r *removal) prepareLiana(ctx context.Context, input int) error {
 		err := subscribe(r.subscribers(input), r.account(2*input), expireAt)
 
 		// Once that time has passed, the server refuses the remaining edges.
-		if remaining := time.Until(expireAt); remaining > r.quietTime() || lead > idleTimeout {
-			return cmp.Or(err, wait.Sleep(ctx, remaining))
+		remaining := time.Until(expireAt)
+		if remaining <= r.quietTime() && lead <= idleTimeout {
+			continue
 		}
+		if err != nil {
+			return err
+		}
+		return wait.Sleep(ctx, remaining)
 	}
 }
 
