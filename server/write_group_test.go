@@ -275,6 +275,11 @@ func (*countingDictionary) LookupIDs(_ context.Context, _ graph.ReadOptions, ids
 	return internal, nil
 }
 
+// LookupStrings is called if a sample of the server's hot vertices falls within a test.
+func (*countingDictionary) LookupStrings(_ context.Context, _ graph.ReadOptions, vs []graph.Vertex) ([]string, error) {
+	return make([]string, len(vs)), nil
+}
+
 func (d *countingDictionary) InternIDs(_ context.Context, ids []graph.StringID) ([]uint64, error) {
 	d.interned.Add(1)
 	internal := make([]uint64, len(ids))
