@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -42,12 +41,6 @@ func TestLargeDataScenarios(t *testing.T) {
 	r := run("capacity", "--likes", "2400", "--duration", "100ms", "--keep-free-gb", "0")
 	if len(r.Loads) != 2 || metric(t, r, "verified") < 100 {
 		t.Errorf("incomplete capacity report: %+v", r)
-	}
-	r = run("run", "--mix", "write", "--targets", "liana+baseline", "--baseline", filepath.Dir(lianad),
-		"--likes", "2400", "--notes", "500", "--callers", "2", "--max-calls", "60", "--warmup", "0s",
-		"--duration", "1m")
-	if c := r.Loads[0].Cells[0]; c.Calls != 60 {
-		t.Errorf("the baseline served %d calls, want 60", c.Calls)
 	}
 	r = run("run", "--mix", "churn,likers", "--targets", "liana", "--likes", "2400", "--notes", "500",
 		"--age", "500", "--callers", "2", "--max-calls", "60", "--warmup", "0s", "--duration", "1m")

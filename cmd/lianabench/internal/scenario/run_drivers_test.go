@@ -45,7 +45,7 @@ func runWithBaseline(t *testing.T, baseline, targets string) (stdout []byte, std
 	work := t.TempDir()
 	cmd := exec.Command(self, "run", "--mix", "write", "--targets", targets, "--baseline", baseline,
 		"--lianad", lianadBinary(t), "--callers", "4", "--rounds", "2", "--duration", "1m", "--max-calls", "100",
-		"--warmup", "0s", "--hidden-users", "3", "--work-dir", work, "-o", "json")
+		"--likes", "2400", "--notes", "500", "--warmup", "0s", "--hidden-users", "3", "--work-dir", work, "-o", "json")
 	cmd.Env = append(cmd.Environ(), actAsProgram+"=1")
 	var log strings.Builder
 	cmd.Stderr = &log
@@ -59,8 +59,11 @@ func runWithBaseline(t *testing.T, baseline, targets string) (stdout []byte, std
 
 func TestBaselineRunsItsOwnClientInPairedRounds(t *testing.T) {
 	baseline := t.TempDir()
-	if err := os.Symlink(lianadBinary(t), filepath.Join(baseline, "lianad")); err != nil {
-		t.Fatal(err)
+	for _, name := range []string{"lianad", "liana"} {
+		program := filepath.Join(filepath.Dir(lianadBinary(t)), name)
+		if err := os.Symlink(program, filepath.Join(baseline, name)); err != nil {
+			t.Fatal(err)
+		}
 	}
 
 	out, log, err := runWithBaseline(t, baseline, "liana,liana+baseline")
@@ -84,6 +87,10 @@ func TestBaselineRunsItsOwnClientInPairedRounds(t *testing.T) {
 	if err := json.Unmarshal(out, &r); err != nil || len(r.Systems) != 2 || len(r.Loads[0].Ratios) != 1 {
 		t.Fatalf("got the error %v and this report, want two systems and one ratio:\n%s", err, out)
 	}
+	if c := r.Loads[0].Cells[1]; c.Calls != 200 {
+		t.Errorf("%s served %d calls, want 100 in each round", c.Label, c.Calls)
+	}
+
 	ratio := r.Loads[0].Ratios[0]
 	smallest := min(ratio.Rate.Min, ratio.ServerCPU.Min, ratio.ClientCPU.Min, ratio.P999.Min)
 	if ratio.Name != "liana / liana+baseline" || smallest <= 0 {
