@@ -23,7 +23,7 @@ const (
 	idleInterval         = 500 * time.Millisecond
 	expiryInterval       = time.Second
 	expiryRetryInterval  = 100 * time.Millisecond // delay while an outbox is backlogged
-	idleExpiryInterval   = 100 * time.Millisecond // how often overdue edges may start a sweep before its time
+	idleExpiryInterval   = 100 * time.Millisecond // minimum delay before a sweep starts early for edges that are due
 )
 
 // reconciler applies this node's schema and configuration to the shards that the node leads. It
@@ -142,10 +142,7 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 // awaitSweep waits until the given time, or until edges are due and no caller is waiting. It returns the error of ctx.
 func (c *reconciler) awaitSweep(ctx context.Context, until time.Time) error {
 	for {
-		delay := c.timeUntilEdgesExpire()
-		if delay <= 0 { // The last sweep has left them, or callers are waiting.
-			delay = idleExpiryInterval
-		}
+		delay := max(c.timeUntilEdgesExpire(), idleExpiryInterval)
 		if err := wait.Sleep(ctx, min(delay, time.Until(until))); err != nil {
 			return err
 		}
