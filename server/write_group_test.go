@@ -275,7 +275,7 @@ func (*countingDictionary) LookupIDs(_ context.Context, _ graph.ReadOptions, ids
 	return internal, nil
 }
 
-// LookupStrings is called if a sample of the server's hot vertices falls within a test.
+// LookupStrings finds no ID. The server calls it when it samples its hot vertices, which can happen during any test.
 func (*countingDictionary) LookupStrings(_ context.Context, _ graph.ReadOptions, vs []graph.Vertex) ([]string, error) {
 	return make([]string, len(vs)), nil
 }

@@ -58,7 +58,8 @@ func TestExportOmitsHiddenEdgesOnlyOnRequest(t *testing.T) {
 	}
 }
 
-// Each stream takes a snapshot, which pauses the cluster's writes, so their number must not follow the hidden vertices.
+// Each export stream takes a snapshot, which pauses the cluster's writes. An export must therefore open only one
+// stream, however many vertices are hidden.
 func TestExportReadsHiddenEdgesFromOneSnapshot(t *testing.T) {
 	t.Parallel()
 	n := clitest.StartNode(t, mixedIDSchema)

@@ -43,7 +43,8 @@ func (b *Bench) likeBeside(feature string, work cell, nodeOf func() target.Liana
 	return work
 }
 
-// during returns a call that repeats like for as long as work runs, and stores the median latency of those likes.
+// during returns a call that runs work in the background, and calls the function like in a loop until work returns.
+// It stores the median latency of those calls in *median.
 func during(work, like call, median *time.Duration) call {
 	likes := 0
 	timeLike := func(ctx context.Context) (time.Duration, error) {
