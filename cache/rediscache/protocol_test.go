@@ -22,6 +22,7 @@ func TestProtocolHolds(t *testing.T) {
 		f.slowLoads = seed%3 == 0
 		f.feedPages = seed%4 < 2
 		f.sharedSlots = seed%5 > 0
+		f.tiedEdges = seed%7 == 0
 		s, violation := simulate(t, seed, f, 60)
 		if violation != nil {
 			t.Fatalf("seed %d: %v\n%s", seed, violation, strings.Join(s.trace, "\n"))
@@ -39,10 +40,7 @@ func TestProtocolHolds(t *testing.T) {
 // Breaking any one invariant must make the simulator find a violation.
 func TestProtocolNeedsEachRule(t *testing.T) {
 	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
-	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
-	first := map[string]uint64{
-		"cutoff includes the neighbor": 4298, "shared loads are checked": 469,
-	}
+
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },
 		"gateways notice trims":          func(f *simFaults) { f.sharedSlots, f.hidesTrims = true, true },
@@ -50,7 +48,7 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 		"leaders are polled":             func(f *simFaults) { f.noPolls = true },
 		"polls are linearizable":         func(f *simFaults) { f.unconfirmed = true },
 		"memory tier checks positions":   func(f *simFaults) { f.naiveMemory = true },
-		"shared loads are checked":       func(f *simFaults) { f.naiveFlights = true },
+		"shared loads are checked":       func(f *simFaults) { f.naiveFlights, f.slowLoads = true, true },
 		"header is read with entries":    func(f *simFaults) { f.entriesFirst = true },
 		"only the feeder updates counts": func(f *simFaults) { f.countsWriters = true },
 		"only fills create entries":      func(f *simFaults) { f.redis.pushCreates = true },
@@ -59,7 +57,7 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 		"cursor is stored in Redis":      func(f *simFaults) { f.slotCursor = true },
 		"changes are applied once":       func(f *simFaults) { f.redis.reapplyOldChanges = true },
 		"new header has new nonce":       func(f *simFaults) { f.oneGen = true },
-		"cutoff includes the neighbor":   func(f *simFaults) { f.redis.cutoffIsTime = true },
+		"cutoff includes the neighbor":   func(f *simFaults) { f.redis.cutoffIsTime, f.tiedEdges = true, true },
 		"former labels are logged":       func(f *simFaults) { f.storage.OmitsOldLabels, f.feedPages = true, true },
 		"excess labels are marked":       func(f *simFaults) { f.redis.omitsMoreLabels, f.feedPages = true, true },
 		"edges are inserted in order":    func(f *simFaults) { f.redis.addAppends = true },
@@ -67,12 +65,10 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := allFaults()
 			breakRule(&f)
-			for i := range 2000 + simSeeds() {
-				seed := first[name] + i
-				// Goroutine scheduling varies even with the same seed, so every other run repeats an early seed.
-				if i%2 == 1 {
-					seed = first[name] + i/2%32
-				}
+
+			// Goroutine scheduling varies, so no seed is sure to find a violation. Even the rarest takes only a few
+			// hundred seeds on average, which makes it all but impossible to miss by chance.
+			for seed := range uint64(10_000) {
 				if _, violation := simulate(t, seed, f, 60); violation != nil {
 					t.Logf("seed %d: %v", seed, violation)
 					return

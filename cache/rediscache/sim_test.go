@@ -41,6 +41,7 @@ type simFaults struct {
 	slowLoads     bool // loaded entries take long to reach the gateway
 	feedPages     bool // edges have attributes, and clients also read whole pages at the same time
 	sharedSlots   bool // each slot has two vertices
+	tiedEdges     bool // writes only add and remove edges, which all have the same timestamp
 	countsWriters bool // writers update counts entries directly
 	unconfirmed   bool // a deposed leader responds to polls
 	noPolls       bool // polls always return position 0
@@ -557,6 +558,9 @@ func (s *sim) write(ctx context.Context) {
 			cs = append(cs, cachetest.Set(l.Vertex, graph.Metric(s.r.IntN(2)), cache.Field(s.r.IntN(1000))))
 		}
 	}
+	if s.faults.tiedEdges {
+		cs = s.tiedChanges(l)
+	}
 	if s.faults.feedPages {
 		for i := range cs {
 			cs[i] = cachetest.WithRandomAttributes(s.r, cs[i])
@@ -574,6 +578,15 @@ func (s *sim) write(ctx context.Context) {
 	s.tokens[s.r.IntN(len(s.tokens))].Observe(applied[0].Slot, s.m.Last(applied[0].Slot))
 	if s.faults.countsWriters {
 		s.writeCounts(ctx, &applied[len(applied)-1])
+	}
+}
+
+// tiedChanges removes one edge and adds two that share a timestamp. Lists thus outgrow their entries, and only the
+// neighbor decides on which side of the cutoff an edge falls.
+func (s *sim) tiedChanges(l graph.ListKey) []graph.Change {
+	neighbor := func() uint64 { return s.r.Uint64N(6) + 1 }
+	return []graph.Change{
+		cachetest.Remove(l, neighbor()), cachetest.Add(l, neighbor(), 1), cachetest.Add(l, neighbor(), 1),
 	}
 }
 
