@@ -132,6 +132,33 @@ func TestIdleNodeExpiresEdgesWhenTheyAreDue(t *testing.T) {
 	})
 }
 
+func TestEarlySweepsAreSpaced(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
+		n := newPacedNode(t, 0)
+
+		// An edge expires in each millisecond of one second.
+		first := time.Now().Add(2 * time.Second)
+		var mutations []graph.Mutation
+		for user := range uint64(1000) {
+			due := first.Add(time.Duration(user) * time.Millisecond)
+			mutations = append(mutations, graph.Mutation{
+				Op: graph.OpAdd, Type: n.EdgeType("like"), Src: user, Dst: popularNote.ID,
+				Props: edgelist.Attributes{ExpireAt: due.UnixMicro()}.Encode(),
+			})
+		}
+		n.MutateAll(mutations)
+		time.Sleep(time.Until(first))
+
+		entries, _ := n.measure(func() { time.Sleep(1200 * time.Millisecond) })
+		if entries > 40 {
+			t.Errorf("the edges expired in %d log entries, want a few for each 100 ms", entries)
+		}
+		if left := n.Count(graphtest.LikesOfNote(popularNote.ID), graph.AllTime()); left != 0 {
+			t.Errorf("%d edges are left 200 ms after the last expiry", left)
+		}
+	})
+}
+
 func TestOnlyALaggingReaderOfChangesIsWaiting(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
 		n := newPacedNode(t, 0)
