@@ -1,10 +1,8 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -47,7 +45,6 @@ func (r *Reader) LookupStrings(
 }
 
 // readDictionary calls read with the index of each item, the view of its slot, and a reader of that view's snapshot.
-// It visits the items in the order of their slots, which is nearly that of their rows.
 func readDictionary[T any](
 	ctx context.Context, r *Reader, opts graph.ReadOptions, items []T, slotOf func(T) graph.Slot,
 	read func(i int, v *view.View, rows kv.Reader) error,
@@ -59,19 +56,9 @@ func readDictionary[T any](
 	tx := r.newReadTxn(opts, nil)
 	defer tx.close()
 
-	type visit struct {
-		slot  graph.Slot
-		index int
-	}
-	visits := make([]visit, len(items))
-	for i, item := range items {
-		visits[i] = visit{slotOf(item), i}
-	}
-	slices.SortFunc(visits, func(a, b visit) int { return cmp.Compare(a.slot, b.slot) })
-
 	var rows pointread.Reader
 	defer rows.Close()
-	for _, next := range visits {
+	for _, next := range inSlotOrder(items, slotOf) {
 		v, err := tx.slotView(ctx, next.slot, graph.HotKey{})
 		if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/pointread"
 )
 
 // VertexJobs starts a background operation on each vertex, and returns the states of the vertices. If the operation
@@ -95,17 +96,22 @@ func (r *Reader) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]
 
 	results := make([]graph.JobResult, len(reqs))
 	failures := map[uint32]error{} // A shard that has failed is not tried again, because that can take long.
-	for i := range reqs {
-		id := r.meta.ShardOf(graph.SlotOf(reqs[i].Vertex))
+
+	var rows pointread.Reader
+	defer rows.Close()
+	for _, next := range inSlotOrder(reqs, func(req graph.JobRequest) graph.Slot { return graph.SlotOf(req.Vertex) }) {
+		i, id := next.index, r.meta.ShardOf(next.slot)
 		if failures[id] == nil {
-			results[i].Job, failures[id] = r.getVertexJob(ctx, tx, &reqs[i])
+			results[i].Job, failures[id] = r.getVertexJob(ctx, tx, &rows, &reqs[i])
 		}
 		results[i].Err = failures[id]
 	}
 	return results, nil
 }
 
-func (r *Reader) getVertexJob(ctx context.Context, tx *readTxn, req *graph.JobRequest) (graph.VertexJob, error) {
+func (r *Reader) getVertexJob(
+	ctx context.Context, tx *readTxn, rows *pointread.Reader, req *graph.JobRequest,
+) (graph.VertexJob, error) {
 	vertex, c := req.Vertex, req.Clear
 	v, err := tx.vertexView(ctx, vertex)
 	if err != nil {
@@ -113,7 +119,8 @@ func (r *Reader) getVertexJob(ctx context.Context, tx *readTxn, req *graph.JobRe
 	}
 
 	if req.Op == graph.VertexGetDeletion {
-		deletedAt, err := codec.ReadDeletion(v.Snapshot, vertex)
+		rows.Use(v.Snapshot)
+		deletedAt, err := codec.ReadDeletion(rows, vertex)
 		return graph.VertexJob{Vertex: vertex, StartTime: deletedAt}, err
 	}
 
