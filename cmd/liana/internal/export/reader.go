@@ -65,19 +65,20 @@ func (r Reader) Edges(
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
 	defer sink.bar.Clear()
 
-	read := r.readSnapshot
 	if r.Filter.Vertex != nil {
-		read = r.readVertex
+		err := r.readVertex(ctx, edgeType, policy, &sink)
+		return sink.count, err
 	}
-	err := read(ctx, edgeType, policy, &sink)
+
+	req := &lianav1.ExportEdgesRequest{Type: edgeType, IncludeHidden: policy != OmitHidden}
+	err := r.readSnapshot(ctx, req, policy, &sink)
 	return sink.count, err
 }
 
 // readSnapshot passes the selected edges of one snapshot to sink.
 func (r Reader) readSnapshot(
-	ctx context.Context, edgeType string, policy HiddenPolicy, sink *rowSink[*lianav1.Edge],
+	ctx context.Context, req *lianav1.ExportEdgesRequest, policy HiddenPolicy, sink *rowSink[*lianav1.Edge],
 ) error {
-	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: r.Filter.Vertex, IncludeHidden: policy != OmitHidden}
 	ctx = metadata.AppendToOutgoingContext(ctx, lianav1.PackedExportHeader, "1")
 	return cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, req, func(resp *lianav1.ExportEdgesResponse) error {
 		if !resp.Unpack() {

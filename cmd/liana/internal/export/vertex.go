@@ -41,11 +41,10 @@ func (r Reader) readVertex(
 	if active && policy == OmitHidden {
 		return r.readLists(ctx, requests, sink)
 	}
-	if !active {
-		policy = OmitHidden // The server then passes the hidden edges of a vertex like its visible ones.
-	}
 
-	err = r.readSnapshot(ctx, edgeType, policy, sink)
+	// The snapshot of one vertex always has its hidden edges, and marks them only on request.
+	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: v, IncludeHidden: active}
+	err = r.readSnapshot(ctx, req, policy, sink)
 	if status.Code(err) == codes.PermissionDenied {
 		if active {
 			return errors.New("only an API key with the admin role can tell whether the vertex has hidden " +
