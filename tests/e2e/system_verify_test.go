@@ -36,6 +36,7 @@ func systemChecks() []systemCheck {
 		{"expired edges", (*systemRun).awaitExpiredEdges},
 		{"replicas", (*systemRun).checkReplicas},
 		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
+		{"exported hidden edges", (*systemRun).checkExportedHiddenEdges},
 		{"Admin.ExportVertices", (*systemRun).checkExportedCounts},
 		{"Admin.ListHiddenVertices", (*systemRun).checkHiddenVertices},
 		{"Changes.Watch", (*systemRun).checkWatcher},
@@ -291,6 +292,42 @@ func (s *systemRun) checkExportOf(ctx context.Context, d *daemon) error {
 	}
 	return errors.Join(s.checkCopy(got), s.checkExportedPeriods(periods),
 		checkOneOf("duplicate rows", rows-len(got), 0))
+}
+
+// checkExportedHiddenEdges checks that an export with include_hidden has each stored edge once, and marks the
+// hidden ones.
+func (s *systemRun) checkExportedHiddenEdges(rng *rand.Rand) error {
+	type exportedEdge struct {
+		value  edgeValue
+		hidden bool
+	}
+
+	want := map[copiedName]exportedEdge{}
+	for _, c := range s.clients {
+		for e, value := range c.model.stored {
+			if value.exists() && !e.copiedName().isExpiring() {
+				want[e.copiedName()] = exportedEdge{value, c.model.isHidden(e)}
+			}
+		}
+	}
+
+	return s.retry(rng, func(ctx context.Context, d *daemon) error {
+		messages, err := receiveAll(d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{IncludeHidden: true}))
+		if err != nil {
+			return err
+		}
+
+		unseen := maps.Clone(want)
+		for _, m := range messages {
+			for _, e := range m.GetEdges() {
+				if name := copiedEdgeName(e); !name.isExpiring() {
+					err = errors.Join(err, checkOneOf(name, exportedEdge{edgeValueOf(e), m.GetHidden()}, unseen[name]))
+					delete(unseen, name)
+				}
+			}
+		}
+		return errors.Join(err, checkOneOf("missing edges", len(unseen), 0))
+	})
 }
 
 // checkHiddenVertices compares the list of hidden vertices with the vertices whose state the models know.
