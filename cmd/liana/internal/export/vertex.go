@@ -18,7 +18,7 @@ import (
 // selects one edge type.
 //
 // Only a snapshot has hidden edges, and it needs the admin role. With OmitHidden, readVertex therefore reads the lists
-// of an active vertex page by page instead. If the vertex itself is hidden, it passes all edges under every policy.
+// page by page instead. If the vertex itself is hidden, StopAtHidden passes all of its edges.
 func (r Reader) readVertex(
 	ctx context.Context, edgeType string, policy HiddenPolicy, sink *rowSink[*lianav1.Edge],
 ) error {
@@ -38,8 +38,8 @@ func (r Reader) readVertex(
 			v.GetType(), edgeType)
 	}
 
-	if active && policy == OmitHidden {
-		return r.readLists(ctx, requests, sink)
+	if policy == OmitHidden {
+		return r.readLists(ctx, requests, active, sink)
 	}
 
 	// The snapshot of one vertex always has its hidden edges, and marks them only on request.
@@ -60,10 +60,15 @@ func (r Reader) readVertex(
 	return err
 }
 
-// readLists passes the lists of the filter's vertex to sink, and fails if the vertex is no longer active afterward.
+// readLists passes the lists of the filter's vertex to sink, and fails if the vertex is hidden or unhidden meanwhile.
 func (r Reader) readLists(
-	ctx context.Context, requests []*lianav1.ListEdgesRequest, sink *rowSink[*lianav1.Edge],
+	ctx context.Context, requests []*lianav1.ListEdgesRequest, wasActive bool, sink *rowSink[*lianav1.Edge],
 ) error {
+	name := cli.FormatVertex(r.Filter.Vertex)
+	if !wasActive {
+		r.Console.Logf("%s is hidden, so --hidden omit leaves out its edges", name)
+	}
+
 	for _, request := range requests {
 		if err := r.readList(ctx, request, sink); err != nil {
 			return err
@@ -71,8 +76,8 @@ func (r Reader) readLists(
 	}
 
 	active, err := r.isActive(ctx, r.Filter.Vertex)
-	if err == nil && !active {
-		return fmt.Errorf("%s was hidden during the export; repeat the command", cli.FormatVertex(r.Filter.Vertex))
+	if err == nil && active != wasActive {
+		return fmt.Errorf("%s was hidden or unhidden during the export; repeat the command", name)
 	}
 	return err
 }

@@ -123,8 +123,8 @@ a source can be apart from its visible ones.
 
 --vertex exports the outgoing and incoming edges of one vertex, with that vertex as the source of
 symmetric edges. It reads only the lists of that vertex. With --hidden omit, it needs only the read
-role, but is not a snapshot. If the vertex itself is hidden, the command needs the admin role,
-and exports all of its edges from a snapshot. The vertex stays hidden.`,
+role, but is not a snapshot. If the vertex itself is hidden, the command does not stop, but exports
+all of its edges, unless you add --hidden omit. The vertex stays hidden.`,
 		Example: `  liana export edges --file edges.csv
   liana export edges --edge-type like --file likes.parquet
   liana export edges --edge-type like --file-format jsonl | gzip > likes.jsonl.gz

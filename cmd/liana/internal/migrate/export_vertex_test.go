@@ -27,6 +27,8 @@ func TestExportVertex(t *testing.T) {
 		"user:c --edge-type friend": {"user:c,friend,user:a,T,", "user:c,friend,user:b,T,"},
 		"note:001":                  {`user:a,like,note:1,T,"{""k"":""v""}"`, "user:b,like,note:1,T,"},
 		"user:unknown":              nil,
+		"user:hidden":               {"user:hidden,follow,user:a,T,"},
+		"user:hidden --hidden omit": nil,
 	} {
 		got := strings.Fields(strings.ReplaceAll(s.Run("export edges --vertex "+flags), "1378036800000000", "T"))[1:]
 		slices.Sort(got)
