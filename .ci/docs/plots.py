@@ -135,9 +135,13 @@ def draw_main(report):
     figure = Figure(figsize=(10, 3.6))
     figure.get_layout_engine().set(w_pad=0.1, h_pad=0.1, rect=(0.02, 0, 0.98, 1))
 
+    # A label follows the range of its bar, and is not drawn outside the axes.
+    widest = max(ratio["max"] for comparison in comparisons for ratio in comparison["ratios"].values())
+    xlim, xticks = (0, 1.2 * widest), [0, 1, *range(2, math.ceil(widest) + 1, 2)]
+
     for axes, comparison in zip(figure.subplots(1, len(comparisons), sharey=True), comparisons):
         ratios = comparison["ratios"]
-        axes.set(title=comparison["title"], xlabel="Throughput: Liana / other", xlim=(0, 7), xticks=[0, 1, 2, 4, 6])
+        axes.set(title=comparison["title"], xlabel="Throughput: Liana / other", xlim=xlim, xticks=xticks)
         axes.axvline(1, color="0.15", linestyle=":", linewidth=1)
         axes.grid(visible=False)
         for row, name in enumerate(workloads):
