@@ -11,7 +11,14 @@ import (
 // listsPerRequest is the number of lists that a driver reads at once. It makes the cost of its pipes negligible.
 const listsPerRequest = 10
 
-// driverCells read lists from other languages. Their warm-ups leave time for a just-in-time compiler.
+// The warm-ups, in turns, leave time for a just-in-time compiler, whose work would otherwise count as that of the
+// calls. The JVM optimizes a method only after some 15,000 calls.
+const (
+	typeScriptWarmup = 10
+	javaWarmup       = 300
+)
+
+// driverCells read lists from other languages.
 func (b *Bench) driverCells() (cells []cell) {
 	d := b.data
 	for _, l := range []listRead{
@@ -19,8 +26,8 @@ func (b *Bench) driverCells() (cells []cell) {
 	} {
 		cells = append(cells,
 			b.driverCell(target.Python, l, warmupTurns),
-			b.driverCell(target.TypeScript, l, 10),
-			b.driverCell(target.Java, l, 25))
+			b.driverCell(target.TypeScript, l, typeScriptWarmup),
+			b.driverCell(target.Java, l, javaWarmup))
 
 		if !l.relation.uuids {
 			cells = append(cells, b.driverCell(target.PythonAsyncio, l, warmupTurns))
