@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// A slotVisit names an item of a request by its index.
+// A slotVisit holds the slot of one item of a batch, and the position of that item in the batch.
 type slotVisit struct {
 	slot  graph.Slot
 	index int

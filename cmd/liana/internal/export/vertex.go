@@ -18,7 +18,7 @@ import (
 // selects one edge type.
 //
 // Only a snapshot has hidden edges, and it needs the admin role. With OmitHidden, readVertex therefore reads the lists
-// page by page instead. If the vertex itself is hidden, StopAtHidden passes all of its edges.
+// page by page instead. If the vertex itself is hidden, the other two policies both export all of its edges.
 func (r Reader) readVertex(
 	ctx context.Context, edgeType string, policy HiddenPolicy, sink *rowSink[*lianav1.Edge],
 ) error {
@@ -42,7 +42,8 @@ func (r Reader) readVertex(
 		return r.readLists(ctx, requests, active, sink)
 	}
 
-	// The snapshot of one vertex always has its hidden edges, and marks them only on request.
+	// For one vertex, the server always returns the hidden edges. IncludeHidden only makes it flag them, so that
+	// StopAtHidden can stop. That is not wanted if the user has named a hidden vertex.
 	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: v, IncludeHidden: active}
 	err = r.readSnapshot(ctx, req, policy, sink)
 	if status.Code(err) == codes.PermissionDenied {

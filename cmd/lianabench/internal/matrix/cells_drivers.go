@@ -11,8 +11,8 @@ import (
 // listsPerRequest is the number of lists that a driver reads at once. It makes the cost of its pipes negligible.
 const listsPerRequest = 10
 
-// The warm-ups, in turns, leave time for a just-in-time compiler, whose work would otherwise count as that of the
-// calls. The JVM optimizes a method only after some 15,000 calls.
+// These are values of cell.warmup. They let a just-in-time compiler finish before the calls are timed, because the
+// CPU time of a driver includes that of its compiler. The JVM needs thousands of calls to optimize a method.
 const (
 	typeScriptWarmup = 10
 	javaWarmup       = 300
