@@ -7,7 +7,6 @@ import io.grpc.netty.shaded.io.netty.buffer.Unpooled;
 import io.grpc.netty.shaded.io.netty.channel.Channel;
 import io.grpc.netty.shaded.io.netty.channel.ChannelHandlerContext;
 import io.grpc.netty.shaded.io.netty.channel.EventLoop;
-import io.grpc.netty.shaded.io.netty.channel.socket.nio.NioSocketChannel;
 import io.grpc.netty.shaded.io.netty.handler.codec.ByteToMessageDecoder;
 import io.grpc.netty.shaded.io.netty.handler.ssl.SslHandler;
 import java.net.InetSocketAddress;
@@ -44,7 +43,7 @@ final class Link extends ByteToMessageDecoder {
         void onLinkClose(String cause);
     }
 
-    private final Channel channel = new NioSocketChannel();
+    private final Channel channel;
     private final EventLoop loop;
     private final ByteString ticket;
     private final Listener listener;
@@ -53,7 +52,8 @@ final class Link extends ByteToMessageDecoder {
     private long readsAtHeartbeat;
     private String cause = "the connection for its frames has ended";
 
-    Link(EventLoop loop, ByteString ticket, Listener listener) {
+    Link(Channel channel, EventLoop loop, ByteString ticket, Listener listener) {
+        this.channel = channel;
         this.loop = loop;
         this.ticket = ticket;
         this.listener = listener;
@@ -131,6 +131,10 @@ final class Link extends ByteToMessageDecoder {
 
     @Override
     protected void decode(ChannelHandlerContext context, ByteBuf in, List<Object> out) throws ProtocolException {
+        if (!channel.isOpen()) {
+            return; // Netty offers the remaining bytes again after a failure has closed the channel.
+        }
+
         reads++;
         if (open) {
             readFrame(in);

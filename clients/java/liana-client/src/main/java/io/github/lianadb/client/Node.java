@@ -14,6 +14,7 @@ import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
+import io.grpc.netty.shaded.io.netty.channel.socket.nio.NioSocketChannel;
 import io.grpc.protobuf.ProtoUtils;
 import java.net.InetSocketAddress;
 import java.util.ArrayList;
@@ -131,7 +132,7 @@ final class Node extends Balancer.Member {
             return null;
         }
 
-        var link = new Link(cluster.loop, ticket, listener);
+        var link = new Link(new NioSocketChannel(), cluster.loop, ticket, listener);
         link.connect(address, cluster.linkTls == null ? null : cluster.linkTls.newHandler(endpoint));
         return link;
     }
