@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -239,11 +240,51 @@ func TestRebuildsAreLimited(t *testing.T) {
 		if !r.Allow(CountsKey(1, graph.Vertex{Type: 1, ID: 2})) {
 			t.Error("postponed load was rejected after the maximum backoff")
 		}
+	})
+}
+
+// A flood of other keys is what makes the cache evict an entry again and again, so it must not lift the limit.
+func TestRebuildsStayLimitedAmongManyKeys(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
+		r, hot := NewRebuildLimiter(), CountsKey(1, graph.Vertex{Type: 1, ID: 1})
+		loads := 0
 		for i := range uint64(3 * maxRebuildKeys) {
-			r.Allow(CountsKey(1, graph.Vertex{Type: 2, ID: i}))
+			if !r.Allow(CountsKey(1, graph.Vertex{Type: 2, ID: i})) {
+				t.Fatalf("the first load of key %d was rejected", i)
+			}
+			if i%1000 == 0 && r.Allow(hot) {
+				loads++
+			}
 		}
-		if len(r.byKey) > maxRebuildKeys {
-			t.Errorf("tracking %d keys, want at most maxRebuildKeys", len(r.byKey))
+
+		if loads != maxRebuilds {
+			t.Errorf("got %d loads of the hot key, want %d", loads, maxRebuilds)
 		}
+	})
+}
+
+// The limiter is outside the memory budget, so it must take little of a small node's room for garbage.
+func TestRebuildLimiterStaysSmall(t *testing.T) {
+	liveBytes := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+
+	clocktest.Run(t, func(t *testing.T) {
+		before := liveBytes()
+		r := NewRebuildLimiter()
+		for i := range uint64(4 * maxRebuildKeys) {
+			r.Allow(CountsKey(1, graph.Vertex{Type: 1, ID: i}))
+			if i%1000 == 0 {
+				time.Sleep(time.Second)
+			}
+		}
+
+		if got := liveBytes() - before; got > 5<<20 {
+			t.Errorf("the limiter takes %d bytes, want at most 5 MiB", got)
+		}
+		runtime.KeepAlive(r)
 	})
 }

@@ -1,10 +1,9 @@
 package cache
 
 import (
+	"hash/maphash"
 	"sync"
 	"time"
-
-	"github.com/cenkalti/backoff/v6"
 )
 
 const (
@@ -16,32 +15,58 @@ const (
 	minRebuildBackoff = 500 * time.Millisecond
 	maxRebuildBackoff = 30 * time.Second
 
-	maxRebuildKeys = 65536
+	// maxRebuildKeys keeps the limiter near 3 MiB, which the memory budget does not count.
+	maxRebuildKeys = 50_000
 )
 
 // RebuildLimiter limits how often each cache entry is loaded from storage. Without a limit, reloading an
 // entry that the cache keeps evicting or rejecting would put more load on storage than uncached queries do.
 type RebuildLimiter struct {
-	mu    sync.Mutex
-	byKey map[Key]*rebuildState
+	seed maphash.Seed
+	// epoch is so long ago that a time of zero no longer limits anything.
+	epoch time.Time
+
+	mu sync.Mutex
+	// These maps hold the states by the hash of their key. When recent is full, it replaces older. The limiter thus
+	// forgets only the keys that nobody has asked for in a while.
+	recent, older map[uint64]rebuildState
 }
 
+// rebuildState measures its times from the epoch. It thus has no pointer for the garbage collector to follow.
 type rebuildState struct {
-	times        []time.Time // recent loads, oldest first
-	blockedUntil time.Time
-	backoff      backoff.ExponentialBackOff
+	loads        [maxRebuilds]time.Duration // the last loads, oldest first
+	blockedUntil time.Duration
+	backoff      time.Duration // the length of the last block
 }
 
-func (b *rebuildState) lastLoad() (at time.Time) {
-	if n := len(b.times); n > 0 {
-		at = b.times[n-1]
+// allow records a load, or starts a block if the load would exceed the limit.
+func (s *rebuildState) allow(now time.Duration) bool {
+	if now < s.blockedUntil {
+		return false
 	}
-	return at
+	if now-s.blockedUntil > maxRebuildBackoff {
+		s.backoff = 0
+	}
+
+	if now-s.loads[0] < rebuildPeriod {
+		s.backoff = min(max(2*s.backoff, minRebuildBackoff), maxRebuildBackoff)
+		s.blockedUntil = now + s.backoff
+		return false
+	}
+
+	copy(s.loads[:], s.loads[1:])
+	s.loads[maxRebuilds-1] = now
+	return true
 }
 
 // NewRebuildLimiter returns a RebuildLimiter that has recorded no loads.
 func NewRebuildLimiter() *RebuildLimiter {
-	return &RebuildLimiter{byKey: map[Key]*rebuildState{}}
+	return &RebuildLimiter{
+		seed:   maphash.MakeSeed(),
+		epoch:  time.Now().Add(-rebuildPeriod),
+		recent: map[uint64]rebuildState{},
+		older:  map[uint64]rebuildState{},
+	}
 }
 
 // Allow reports whether k may be loaded now, and if so records the load.
@@ -49,63 +74,34 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	now := time.Now()
-	b := r.get(k, now)
-	if now.Before(b.blockedUntil) {
-		return false
-	}
-	if now.Sub(b.blockedUntil) > maxRebuildBackoff {
-		b.backoff.Reset()
-	}
-
-	if len(b.times) < maxRebuilds {
-		b.times = append(b.times, now)
-		return true
-	}
-
-	if now.Sub(b.times[0]) < rebuildPeriod {
-		b.blockedUntil = now.Add(b.backoff.NextBackOff())
-		return false
-	}
-
-	copy(b.times, b.times[1:])
-	b.times[len(b.times)-1] = now
-	return true
+	hash, s := r.get(k)
+	allowed := s.allow(time.Since(r.epoch))
+	r.put(hash, s)
+	return allowed
 }
 
 // Postpone blocks loads of k for the maximum backoff. It is used for entries that are not worth caching.
 func (r *RebuildLimiter) Postpone(k Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := time.Now()
-	r.get(k, now).blockedUntil = now.Add(maxRebuildBackoff)
+
+	hash, s := r.get(k)
+	s.blockedUntil = time.Since(r.epoch) + maxRebuildBackoff
+	r.put(hash, s)
 }
 
-func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
-	b := r.byKey[k]
-	if b == nil {
-		if len(r.byKey) >= maxRebuildKeys {
-			r.prune(now)
-		}
-		b = &rebuildState{backoff: backoff.ExponentialBackOff{
-			InitialInterval: minRebuildBackoff,
-			MaxInterval:     maxRebuildBackoff,
-			Multiplier:      2,
-		}}
-		r.byKey[k] = b
+func (r *RebuildLimiter) get(k Key) (hash uint64, s rebuildState) {
+	hash = maphash.Comparable(r.seed, k)
+	if s, found := r.recent[hash]; found {
+		return hash, s
 	}
-	return b
+	return hash, r.older[hash]
 }
 
-// prune stops tracking keys that are neither blocked nor recently loaded. If too many keys remain,
-// it clears the whole map.
-func (r *RebuildLimiter) prune(now time.Time) {
-	for k, b := range r.byKey {
-		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > rebuildPeriod {
-			delete(r.byKey, k)
-		}
-	}
-	if len(r.byKey) > maxRebuildKeys/2 {
-		clear(r.byKey)
+func (r *RebuildLimiter) put(hash uint64, s rebuildState) {
+	r.recent[hash] = s
+	if len(r.recent) >= maxRebuildKeys/2 {
+		clear(r.older)
+		r.recent, r.older = r.older, r.recent
 	}
 }
