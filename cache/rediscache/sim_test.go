@@ -539,28 +539,13 @@ func (s *sim) list() graph.ListKey {
 }
 
 func (s *sim) write(ctx context.Context) {
-	var cs []graph.Change
-	n := 1
-	if s.faults.groupCommit {
-		n += s.r.IntN(3)
-	}
-	l := s.list()
-	for range n {
-		neighbor := s.r.Uint64N(6) + 1
-		switch s.r.IntN(6) {
-		case 0, 1, 2:
-			cs = append(cs, cachetest.Add(l, neighbor, s.r.Int64N(4)))
-		case 3:
-			cs = append(cs, cachetest.Remove(l, neighbor))
-		case 4:
-			cs = append(cs, cachetest.Update(l, neighbor, s.r.Int64N(4)))
-		default:
-			cs = append(cs, cachetest.Set(l.Vertex, graph.Metric(s.r.IntN(2)), cache.Field(s.r.IntN(1000))))
-		}
-	}
+	changes := s.randomChanges
 	if s.faults.tiedEdges {
-		cs = s.tiedChanges(l)
+		changes = s.tiedChanges
 	}
+
+	l := s.list()
+	cs := changes(l)
 	if s.faults.feedPages {
 		for i := range cs {
 			cs[i] = cachetest.WithRandomAttributes(s.r, cs[i])
@@ -579,6 +564,30 @@ func (s *sim) write(ctx context.Context) {
 	if s.faults.countsWriters {
 		s.writeCounts(ctx, &applied[len(applied)-1])
 	}
+}
+
+// randomChanges returns the changes of one commit to a list and its vertex.
+func (s *sim) randomChanges(l graph.ListKey) []graph.Change {
+	n := 1
+	if s.faults.groupCommit {
+		n += s.r.IntN(3)
+	}
+
+	var cs []graph.Change
+	for range n {
+		neighbor := s.r.Uint64N(6) + 1
+		switch s.r.IntN(6) {
+		case 0, 1, 2:
+			cs = append(cs, cachetest.Add(l, neighbor, s.r.Int64N(4)))
+		case 3:
+			cs = append(cs, cachetest.Remove(l, neighbor))
+		case 4:
+			cs = append(cs, cachetest.Update(l, neighbor, s.r.Int64N(4)))
+		default:
+			cs = append(cs, cachetest.Set(l.Vertex, graph.Metric(s.r.IntN(2)), cache.Field(s.r.IntN(1000))))
+		}
+	}
+	return cs
 }
 
 // tiedChanges removes one edge and adds two that share a timestamp. Lists thus outgrow their entries, and only the
