@@ -220,14 +220,16 @@ func nodeMetrics(ctx context.Context, node target.Component, p *report.ProcessSa
 	}
 
 	if node.Name != target.Standby { // The standby has no cache.
-		v, err := metrics.Sums([]string{`liana_cache_hits_total{tier="reader"}`, "liana_cache_storage_reads_total"})
+		v, err := metrics.Sums([]string{
+			`liana_cache_hits_total{tier="copies"}`,
+			`liana_cache_hits_total{tier="reader"}`,
+			"liana_cache_storage_reads_total",
+		})
 		if err != nil {
 			return err
 		}
-		hits := v[0]
-		misses := v[1]
-		c.hits = hits
-		c.lookups = hits + misses
+		c.hits = v[0] + v[1]
+		c.lookups = c.hits + v[2]
 		names = append(names, "liana_cache_audit_mismatches_total")
 	}
 
