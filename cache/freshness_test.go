@@ -260,10 +260,14 @@ func TestRebuildsStayLimitedAmongManyKeys(t *testing.T) {
 		if loads != maxRebuilds {
 			t.Errorf("got %d loads of the hot key, want %d", loads, maxRebuilds)
 		}
+		if n := len(r.recent) + len(r.older); n > maxRebuildKeys {
+			t.Errorf("tracking %d keys, want at most maxRebuildKeys", n)
+		}
 	})
 }
 
-// The limiter is outside the memory budget, so it must take little of a small node's room for garbage.
+// The memory budget does not count the limiter. If it is large, a small node reaches its memory limit, and the
+// garbage collector runs constantly.
 func TestRebuildLimiterStaysSmall(t *testing.T) {
 	liveBytes := func() int64 {
 		var stats runtime.MemStats

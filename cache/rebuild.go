@@ -23,7 +23,8 @@ const (
 // entry that the cache keeps evicting or rejecting would put more load on storage than uncached queries do.
 type RebuildLimiter struct {
 	seed maphash.Seed
-	// epoch is so long ago that a time of zero no longer limits anything.
+	// epoch is the origin of the times in a rebuildState. It lies one rebuildPeriod before the limiter's creation,
+	// so that the zero rebuildState allows a load at once.
 	epoch time.Time
 
 	mu sync.Mutex
@@ -32,14 +33,16 @@ type RebuildLimiter struct {
 	recent, older map[uint64]rebuildState
 }
 
-// rebuildState measures its times from the epoch. It thus has no pointer for the garbage collector to follow.
+// rebuildState is the history of one key. Its times are offsets from RebuildLimiter.epoch, because a time.Time is
+// larger and has a pointer that the garbage collector must scan.
 type rebuildState struct {
 	loads        [maxRebuilds]time.Duration // the last loads, oldest first
 	blockedUntil time.Duration
-	backoff      time.Duration // the length of the last block
+	backoff      time.Duration // the last backoff interval
 }
 
-// allow records a load, or starts a block if the load would exceed the limit.
+// allow reports whether the key may be loaded now, and if so records the load. A load that would exceed the limit
+// blocks the key for the next backoff interval.
 func (s *rebuildState) allow(now time.Duration) bool {
 	if now < s.blockedUntil {
 		return false

@@ -42,8 +42,8 @@ func (r Reader) readVertex(
 		return r.readLists(ctx, requests, active, sink)
 	}
 
-	// For one vertex, the server always returns the hidden edges. IncludeHidden only makes it flag them, so that
-	// StopAtHidden can stop. That is not wanted if the user has named a hidden vertex.
+	// For one vertex, the server always returns the hidden edges, and IncludeHidden only makes it mark them. The
+	// policy StopAtHidden fails at a marked edge, so ask for no marks if the user has named a hidden vertex.
 	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: v, IncludeHidden: active}
 	err = r.readSnapshot(ctx, req, policy, sink)
 	if status.Code(err) == codes.PermissionDenied {
