@@ -100,10 +100,17 @@ long-race-storage:
 long-race-server:
 	$(FULL_TEST) -p 3 $(filter-out $(STORAGE_PKGS) ./tests/arch,$(UNIT_PKGS))
 	$(MAKE) -C $(LIANABENCH) test-units
-long-race-tools:
-	@$(MAKE) test-cli
-	$(MAKE) -C $(LIANABENCH) test-system
+
 # With the race detector, one cluster can need two cores to keep its leaders, so these jobs do not overlap.
+long-race-migrate long-race-backup long-race-commands: RARE_GC := $(DEFAULT_GC)
+long-race-migrate:
+	$(FULL_TEST) $(filter %/migrate,$(CLI_PKGS))
+long-race-backup:
+	$(FULL_TEST) -parallel 1 $(filter %/backup,$(CLI_PKGS))
+long-race-commands:
+	$(FULL_TEST) -p 1 $(filter-out %/migrate %/backup,$(CLI_PKGS))
+long-race-benchmarks:
+	$(MAKE) -C $(LIANABENCH) test-system
 long-race-e2e-1: test-e2e-1
 long-race-e2e-2: test-e2e-2
 long-race-e2e-3: test-e2e-3
