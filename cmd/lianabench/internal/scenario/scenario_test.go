@@ -40,7 +40,7 @@ func runCommand(t *testing.T, args ...string) *report.Report {
 	root.SetOut(&out)
 	root.SetArgs(append(args, "-q", "-o", "json", "--work-dir", dir, "--hidden-users", "3"))
 	if err := root.ExecuteContext(t.Context()); err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v\n%s", err, &out) // The error of a failed step refers to the report.
 	}
 	leftovers, err := os.ReadDir(dir)
 	if err != nil || len(leftovers) > 0 {

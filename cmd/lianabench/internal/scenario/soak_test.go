@@ -16,8 +16,11 @@ func TestSoakSurvivesKills(t *testing.T) {
 		testenv.Program(t, program)
 	}
 	logs := t.TempDir()
+
+	// A whole scrub must fit in the run, after one that has begun during the setup. On a busy machine, each takes
+	// over ten seconds.
 	r := runCommand(t, "soak", "--lianad", lianadBinary(t), "--log-dir", logs, "--likes", "20000", "--rate", "200",
-		"--duration", "30s", "--interval", "5s", "--kill-every", "10s", "--downtime", "1s")
+		"--duration", "90s", "--interval", "15s", "--kill-every", "30s", "--downtime", "1s")
 	s := r.Soak
 	if len(s.Samples) != 6 || len(s.Kills) != 3 || len(s.Checks) != 14 {
 		t.Fatalf("got %+v, want 6 samples, 3 kills and 14 checks", s)
